@@ -4,6 +4,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Result, ensure};
+use kelson_testkit::containers::{ImageBuilder, Registry};
 use kelson_testkit::{Cli, Dev, Look, TestRepo, command, containers, http, processes, programs};
 use rustix::process::Signal;
 use tempfile::TempDir;
@@ -272,5 +273,121 @@ fn slow_data_only_its_own_key_restores_the_control_plane() -> Result<()> {
     assert!(!site.outside.path().join("new").exists());
     let restored = restore("cluster-key")?;
     assert!(restored.json()?["joinToken"].is_string(), "{restored}");
+    Ok(())
+}
+
+#[test]
+#[ignore = "slow: cargo xtask test --suite data"]
+fn slow_data_a_killed_dump_leaves_no_lock_and_a_deleted_volume_no_backup() -> Result<()> {
+    let site = Site::start(programs::kelson()?)?;
+    let directory = site.data()?.parent().unwrap().display().to_string();
+    // The dump fails once restic reads. The agent's deletion also starts with a rename.
+    let dump = "dump: {command: sh, args: [-c, 'head -c 9M /dev/zero; exit 3'], file: sql}";
+    let delete = format!("after: {{command: mv, args: ['{directory}', '{directory}.gone']}}");
+    site.set_backup(&format!("store: offsite, {dump}"))?;
+    let failed = site.dev.run(&["backup", "create", "db", "--wait"])?;
+    assert!(failed.stderr.contains("status 3"), "{failed}");
+    assert_eq!(site.restic("list locks")?, "");
+    // The change repeats the failed backup.
+    site.repo.commit_file(
+        "kelson/db.yaml",
+        DB.replace("BACKUP", &format!("store: offsite, {delete}")),
+        "delete",
+    )?;
+    site.until("the failure", || {
+        Ok(site
+            .dev
+            .run(&["backup", "status"])?
+            .stderr
+            .contains("deleted during the backup"))
+    })?;
+    assert_eq!(site.restic("list snapshots")?, "");
+    Ok(())
+}
+
+#[test]
+#[ignore = "slow: cargo xtask test --suite data"]
+fn slow_data_unverified_and_unreadable_snapshots_do_not_displace_a_good_one() -> Result<()> {
+    let site = Site::start(programs::kelson()?)?;
+    let dev = &site.dev;
+    fs::write(site.data()?.join("file"), "good")?;
+    site.set_backup("store: offsite")?;
+    dev.ok(&["backup", "create", "db", "--wait"])?;
+    let list = dev.json(&["backup", "list"])?;
+    let [id, cluster] = ["id", "cluster"].map(|it| list["items"][0][it].as_str().unwrap());
+    let tags = format!("kelson,cluster={cluster},object=Service/db,volume=data,slot=0,method=live");
+    // Retention may hold the lock.
+    site.until("an upload", || {
+        Ok(site
+            .restic(&format!("backup --tag {tags} store-key"))
+            .is_ok())
+    })?;
+    assert!(dev.ok(&["backup", "list"])?.contains("live, unverified"));
+    let preview = dev.run(&["backup", "restore", "db"])?;
+    assert!(
+        preview.stdout.contains(&format!("from backup {id:.8}")),
+        "{preview}"
+    );
+
+    let snapshots = site.outside.path().join("store/default/snapshots");
+    fs::write(snapshots.join("1".repeat(64)), [0; 200])?;
+    let listed = dev.run(&["backup", "list"])?;
+    assert!(
+        listed.code == Some(1) && listed.stdout.contains(&format!("{id:.8}")),
+        "{listed}"
+    );
+    let refused = dev.run(&["backup", "restore", "db", "--yes"])?;
+    assert!(
+        refused.code == Some(5) && refused.stderr.contains("--backup"),
+        "{refused}"
+    );
+    fs::write(site.data()?.join("file"), "bad")?;
+    dev.ok(&["backup", "restore", "db", "--backup", id, "--yes", "--wait"])?;
+    dev.ok(&["wait", "db"])?;
+    assert_eq!(fs::read(site.data()?.join("file"))?, b"good");
+    Ok(())
+}
+
+#[test]
+#[ignore = "slow: cargo xtask test --suite data"]
+fn slow_data_a_rootless_container_can_use_its_restored_files_and_dump() -> Result<()> {
+    if !containers::enter() {
+        return Ok(());
+    }
+    let (site, registry) = (
+        Site::start(containers::unprivileged_dev(true)?)?,
+        Registry::start()?,
+    );
+    let image = ImageBuilder::busybox()?.push(&registry, "db:1")?.reference;
+    let run = format!("stop: {{signal: SIGKILL}}\n  run: {{image: '{image}', user: '999', ");
+    let manifest = DB
+        .replace("run: {", &run)
+        .replace("path: data", "path: /data");
+    for fields in [
+        "before: {command: sh, args: [-c, 'echo saved >/data/file']}",
+        "dump: {command: echo, args: [saved], file: file}",
+    ] {
+        site.repo.commit_file(
+            "kelson/db.yaml",
+            manifest.replace("BACKUP", &format!("store: offsite, {fields}")),
+            "container",
+        )?;
+        site.dev.ok(&["wait", "db", "--revision", "HEAD"])?;
+        site.dev.ok(&["backup", "create", "db", "--wait"])?;
+        site.dev
+            .ok(&["backup", "restore", "db", "--yes", "--wait"])?;
+        site.dev.ok(&["wait", "db"])?;
+        assert_eq!(
+            site.dev.ok(&[
+                "exec",
+                "db",
+                "--",
+                "sh",
+                "-c",
+                "stat -c %a /data; cat /data/file && rm -f /data/file"
+            ])?,
+            "755\nsaved\n"
+        );
+    }
     Ok(())
 }

@@ -184,8 +184,11 @@ fn a_restore_to_another_node_keeps_the_replaced_data() -> Result<()> {
     site.ok("backup restore db --to two --yes --wait")?;
     assert_eq!(fs::read(site.data("db", "two")?.join("file"))?, b"saved");
     assert_eq!(fs::read(&file)?, b"newer");
-    site.ok("volumes delete vol_1")?;
-    site.until_no_volumes("one")
+    site.fails("volumes revert vol_1", 1, "--yes")?;
+    site.ok("volumes revert vol_1 --yes --wait")?;
+    assert_eq!(fs::read(site.data("db", "one")?.join("file"))?, b"newer");
+    site.ok("volumes delete vol_2")?;
+    site.until_no_volumes("two")
 }
 
 #[test]
@@ -423,4 +426,36 @@ fn slow_data_a_drain_moves_a_member_only_after_its_before_stop_task() -> Result<
     site.ok("agents drain one --move-volumes --wait")?;
     assert!(done.exists());
     site.data("db", "two").map(drop)
+}
+
+#[test]
+#[ignore = "slow: cargo xtask test --suite data"]
+fn slow_data_one_command_restores_all_waves() -> Result<()> {
+    let (old, new) = (Site::start(&["one"])?, Site::start(&["one"])?);
+    let declare = |site: &Site| {
+        for (name, wave) in [("early", -1), ("late", 1)] {
+            let volume = json!({"name": "data", "path": "data", "size": "1Mi", "backup": {"store": "offsite"}});
+            let spec = json!({"run": {"command": "sleep", "args": ["86400"]}, "volumes": [volume], "update": {"minHealthyTime": "100ms"}});
+            let manifest = json!({"apiVersion": "kelson/v1", "kind": "Service", "metadata": {"name": name, "lifecycle": {"wave": wave}}, "spec": spec});
+            site.0
+                .repo
+                .write(&format!("kelson/{name}.yaml"), manifest.to_string())?;
+        }
+        site.declare_store(&old.0.path("store"), "right")
+    };
+    declare(&old)?;
+    for name in ["early", "late"] {
+        fs::write(old.data(name, "one")?.join("file"), name)?;
+        old.ok(&format!("backup create {name} --wait"))?;
+    }
+    declare(&new)?;
+    new.until_shown("status", "RestoreAwaited")?;
+    new.ok("backup restore --all --yes --wait")?;
+    for name in ["early", "late"] {
+        assert_eq!(
+            fs::read_to_string(new.data(name, "one")?.join("file"))?,
+            name
+        );
+    }
+    Ok(())
 }

@@ -11,7 +11,7 @@ use kelson_model::backup_status::BackupMethod;
 use kelson_proto::v1::BackupRequest;
 use kelson_proto::{Stream, StreamError};
 use kelson_restic::{
-    Access, Error, Job, Launcher, Progress, Report, Repository, Summary, VolumeBackup,
+    Access, Error, ErrorKind, Job, Launcher, Progress, Report, Repository, Summary, VolumeBackup,
 };
 use kelson_shim::storage::BACKUP_ENTRIES;
 use rustix::fs::{Mode, fchmod};
@@ -40,12 +40,13 @@ pub(crate) async fn serve(
     let last = match job {
         Job::Run(access, operation) => {
             let found = Repository::execute(&access, &layout.backups(), &operation).await;
-            for part in found
-                .as_deref()
-                .unwrap_or_default()
-                .chunks(BACKUPS_PER_MESSAGE)
-            {
-                send(stream, &Report::Backups(part.to_vec())).await?;
+            if let Ok(list) = &found {
+                for part in list.items.chunks(BACKUPS_PER_MESSAGE) {
+                    send(stream, &Report::Backups(part.to_vec())).await?;
+                }
+                for error in &list.errors {
+                    send(stream, &Report::Unreadable(error.clone())).await?;
+                }
             }
             found.map(|_| Report::Done)
         }
@@ -99,11 +100,23 @@ async fn back_up(
     };
     let summary = match backup.attempt().await {
         Ok(summary) => summary,
+        Err(error) if error.kind == ErrorKind::Failed && backup.order.spec.dump.is_some() => {
+            // restic was killed, and only this node can tell that its lock is stale.
+            if let Err(error) = backup.repository.unlock().await {
+                tracing::warn!(%error, "cannot remove the lock of a failed dump");
+            }
+            return Err(error);
+        }
         Err(error) => {
             backup.repository.repair(error).await?;
             backup.attempt().await?
         }
     };
+    // Files that vanish are left out. A deletion renames the volume before it removes any.
+    if !data.is_dir() {
+        let error = Error::failed("the volume was moved or deleted during the backup");
+        return Err(backup.repository.discard(&summary, error).await);
+    }
     backup.repository.verify(summary).await
 }
 

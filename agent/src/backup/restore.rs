@@ -34,6 +34,8 @@ pub(crate) async fn restore(
     let restored = async {
         let [data, _] = BACKUP_ENTRIES;
         let target = if backup.method == BackupMethod::Dump {
+            // restic would make it private, unlike a new volume.
+            tokio::fs::create_dir(stage.join(data)).await?;
             data
         } else {
             "."

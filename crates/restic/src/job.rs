@@ -66,6 +66,8 @@ pub enum Report {
     Progress(BackupProgress),
     /// A part of a list.
     Backups(Vec<Backup>),
+    /// Why the list lacks a snapshot.
+    Unreadable(String),
     /// The operation has succeeded.
     Done,
     /// The backup is verified.

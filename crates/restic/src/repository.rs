@@ -5,7 +5,7 @@ use std::process::Stdio;
 use std::time::Duration;
 
 use kelson_model::backup_spec::Retention;
-use kelson_model::backup_status::{Backup, BackupMethod, BackupProgress};
+use kelson_model::backup_status::{Backup, BackupList, BackupMethod, BackupProgress};
 use kelson_model::id::Digest;
 use serde_json::Value;
 use tokio::fs;
@@ -83,10 +83,10 @@ impl Repository {
         access: &Access,
         work: &Path,
         operation: &Operation,
-    ) -> Result<Vec<Backup>, Error> {
+    ) -> Result<BackupList, Error> {
         let run = async {
             if *operation == Operation::List && !reach(access).await? {
-                return Ok(Vec::new());
+                return Ok(BackupList::default());
             }
             let repository = Self::open(access, work).await?;
             match operation {
@@ -95,13 +95,14 @@ impl Repository {
                 Operation::Expire(series, keep) => repository.expire(series, *keep).await?,
                 Operation::Scrub(number) => repository.scrub(*number).await?,
             }
-            Ok(Vec::new())
+            Ok(BackupList::default())
         };
+        // `reach` has told a missing mount from a new directory.
         match run.await {
             Err(Error {
                 kind: ErrorKind::NoRepository,
                 ..
-            }) => Ok(Vec::new()),
+            }) if !access.is_used || access.directory().is_some() => Ok(BackupList::default()),
             result => result,
         }
     }
@@ -191,6 +192,14 @@ impl Repository {
         Ok(())
     }
 
+    /// Removes the locks of this node's dead processes, and any that are 30 minutes old.
+    ///
+    /// # Errors
+    /// The store fails.
+    pub async fn unlock(&self) -> Result<(), Error> {
+        self.run(&["unlock"]).await.map(drop)
+    }
+
     /// Removes the cause of a failed write, so that it can be repeated once: creates a missing
     /// repository, or removes the locks of dead processes.
     ///
@@ -198,35 +207,35 @@ impl Repository {
     /// `error`, if it has another cause.
     pub async fn repair(&self, error: Error) -> Result<(), Error> {
         match error.kind {
-            ErrorKind::Locked => self.run(&["unlock"]).await.map(drop),
+            ErrorKind::Locked => self.unlock().await,
             ErrorKind::NoRepository => self.run(&["init"]).await.map(drop),
             _ => Err(error),
         }
     }
 
-    /// The backups of all clusters, oldest first.
+    /// The backups of all clusters, oldest first, with an error if any snapshot is unreadable.
     ///
     /// # Errors
     /// The repository cannot be read.
-    pub async fn list(&self) -> Result<Vec<Backup>, Error> {
+    pub async fn list(&self) -> Result<BackupList, Error> {
         let listed = self
             .run(&["snapshots", "--json", "--no-lock", "--tag", OURS])
             .await?;
         // restic skips a snapshot that it cannot read, which may be the newest or the only one.
         let is_skipped =
             |it: &&String| it.starts_with("Ignoring ") || it.contains("could not load snapshot");
-        if let Some(warning) = listed
+        let skipped = listed
             .warnings
             .iter()
             .filter(is_skipped)
-            .find(|it| !is_absent(it))
-        {
+            .find(|it| !is_absent(it));
+        let errors = Vec::from_iter(skipped.map(|warning| {
             let mut error = Error::classify(std::slice::from_ref(warning));
             if error.kind == ErrorKind::Damaged {
-                error.message += "; to use the others, move its file out of the folder `snapshots`";
+                error.message += "; move that file out of the folder `snapshots`";
             }
-            return Err(error);
-        }
+            error.to_string()
+        }));
         let snapshots: Option<Vec<Value>> =
             serde_json::from_slice(&listed.output).map_err(|error| {
                 Error::failed(format!("cannot read restic's list of snapshots: {error}"))
@@ -238,7 +247,10 @@ impl Repository {
                 .filter_map(|it| backup_of(it, &self.access)),
         );
         backups.sort_by_key(|it| it.time);
-        Ok(backups)
+        Ok(BackupList {
+            items: backups,
+            errors,
+        })
     }
 
     /// Saves entries of the launcher's directory. [`Self::verify`] completes the backup.

@@ -87,5 +87,6 @@ pub(crate) fn backup_of(snapshot: &Value, access: &Access) -> Option<Backup> {
             .and_then(Value::as_u64)
             .map(Bytes),
         store: access.store.clone(),
+        unverified: false,
     })
 }

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use kelson_model::backup_spec::Retention;
-use kelson_model::backup_status::{Backup, BackupMethod};
+use kelson_model::backup_status::{Backup, BackupList, BackupMethod};
 use kelson_model::id::Digest;
 use kelson_model::object::ObjectKey;
 use kelson_restic::{
@@ -72,7 +72,7 @@ impl Site {
         Repository::open(&self.access, &self.path("work")).await
     }
 
-    async fn execute(&self, operation: Operation) -> Result<Vec<Backup>, Error> {
+    async fn execute(&self, operation: Operation) -> Result<BackupList, Error> {
         Repository::execute(&self.access, &self.path("work"), &operation).await
     }
 
@@ -118,6 +118,7 @@ impl Site {
             .execute(Operation::List)
             .await
             .unwrap()
+            .items
             .try_into()
             .unwrap();
         only
@@ -149,7 +150,10 @@ fn assert_fails<T>(result: Result<T, Error>, kind: ErrorKind) {
 #[tokio::test]
 async fn a_wrong_key_a_missing_mount_and_damage_are_told_apart_and_add_no_backup() {
     let (mut site, content) = (Site::new(), noise(64));
-    assert_eq!(site.execute(Operation::List).await, Ok(Vec::new()));
+    assert_eq!(
+        site.execute(Operation::List).await,
+        Ok(BackupList::default())
+    );
     assert_eq!(site.back_up(&content).await.unwrap().size, 64 << 10);
 
     site.access.password = "another".to_owned();
@@ -206,7 +210,8 @@ async fn a_wrong_key_a_missing_mount_and_damage_are_told_apart_and_add_no_backup
     fs::remove_file(&snapshot).unwrap();
     fs::write(snapshot, noise(1)).unwrap();
     fs::remove_dir_all(site.path("work")).unwrap();
-    assert_fails(site.execute(Operation::List).await, ErrorKind::Damaged);
+    let listed = site.execute(Operation::List).await.unwrap();
+    assert!(listed.errors.concat().contains("damaged"), "{listed:?}");
 }
 
 #[tokio::test]
@@ -287,7 +292,7 @@ async fn a_failed_dump_is_no_backup_and_retention_spares_other_clusters() {
         .await
         .unwrap();
     site.execute(Operation::Scrub(0)).await.unwrap();
-    let kept = site.execute(Operation::List).await.unwrap();
+    let kept = site.execute(Operation::List).await.unwrap().items;
     let is_kept = ids
         .iter()
         .map(|id| kept.iter().any(|it| it.id.starts_with(id)));
@@ -326,7 +331,13 @@ async fn slow_data_s3_backups_are_incremental_and_outlast_wrong_keys_and_an_outa
     assert_fails(site.execute(Operation::List).await, ErrorKind::Denied);
     assert_fails(site.back_up(&content).await, ErrorKind::Denied);
     site.access.secret_key.clone_from(&store.secret_key);
-    assert_eq!(site.execute(Operation::List).await, Ok(Vec::new()));
+    assert_eq!(
+        site.execute(Operation::List).await,
+        Ok(BackupList::default())
+    );
+    site.access.is_used = true;
+    assert_fails(site.execute(Operation::List).await, ErrorKind::NoRepository);
+    site.access.is_used = false;
     site.back_up(&content).await.unwrap();
     let backup = site.only_backup().await;
     assert!(site.back_up(&content).await.unwrap().added < 10_000);

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use kelson_model::agent::AgentState;
 use kelson_model::backup_spec::BACKUP_STORE;
-use kelson_model::backup_status::Backup;
+use kelson_model::backup_status::{Backup, BackupList};
 use kelson_model::capability::Capability;
 use kelson_model::cluster::CLUSTER;
 use kelson_model::id::AgentId;
@@ -49,6 +49,33 @@ pub(super) fn agents_for(state: &State, store: &ObjectKey, near: Option<AgentId>
             && seen.insert(it.id)
     });
     able.map(|it| it.id).take(MAX_AGENTS).collect()
+}
+
+/// Marks the snapshots that follow the last verified one of their series. A running or interrupted
+/// backup leaves them. A tag would need an exclusive lock, which any crashed restic blocks.
+fn mark_unverified(state: &State, oldest_first: &mut [Backup]) {
+    let mut passed = BTreeSet::new();
+    for backup in oldest_first
+        .iter_mut()
+        .filter(|it| it.cluster == state.cluster)
+    {
+        let Some((owner, record)) = state.backups.get_key_value(&backup.object) else {
+            continue;
+        };
+        let names = [Some(backup.slot), None].map(|it| (backup.volume.clone(), it));
+        let Some((name, status)) = names.iter().find_map(|it| record.series.get_key_value(it))
+        else {
+            continue;
+        };
+        backup.unverified = passed.contains(&(owner, name));
+        if status
+            .last
+            .as_ref()
+            .is_some_and(|it| backup.id.starts_with(&it.id))
+        {
+            passed.insert((owner, name));
+        }
+    }
 }
 
 impl Kernel {
@@ -145,7 +172,7 @@ impl Kernel {
         namespace: &Namespace,
         store: &str,
         near: Option<AgentId>,
-    ) -> Result<Vec<Backup>, String> {
+    ) -> Result<BackupList, String> {
         self.operate_on(&store_key(namespace, store), Operation::List, near)
             .await
     }
@@ -156,7 +183,7 @@ impl Kernel {
         owner: &ObjectKey,
         operation: Operation,
         near: Option<AgentId>,
-    ) -> Result<Vec<Backup>, String> {
+    ) -> Result<BackupList, String> {
         let limit = match operation {
             Operation::Probe | Operation::List => READ_TIMEOUT,
             Operation::Expire(..) | Operation::Scrub(_) => MAINTENANCE_TIMEOUT,
@@ -176,7 +203,9 @@ impl Kernel {
             )
             .to_string()
         };
-        timeout(limit, run).await.map_err(silent)?
+        let mut found = timeout(limit, run).await.map_err(silent)??;
+        mark_unverified(&self.state(), &mut found.items);
+        Ok(found)
     }
 
     async fn operate_on_agents(
@@ -184,21 +213,21 @@ impl Kernel {
         store: &ObjectKey,
         operation: Operation,
         near: Option<AgentId>,
-    ) -> Result<Vec<Backup>, String> {
+    ) -> Result<BackupList, String> {
         let job = Job::Run(
             self.backup_access(&store.namespace, &store.name).await?,
             operation,
         );
         let (agents, mut first_error) = (agents_for(&self.state(), store, near), None);
         for agent in agents {
-            let mut found = Vec::new();
-            let collect = |report| {
-                if let Report::Backups(part) = report {
-                    found.extend(
-                        part.into_iter()
-                            .filter(|it| it.object.namespace == store.namespace),
-                    );
-                }
+            let mut found = BackupList::default();
+            let collect = |report| match report {
+                Report::Backups(part) => found.items.extend(
+                    part.into_iter()
+                        .filter(|it| it.object.namespace == store.namespace),
+                ),
+                Report::Unreadable(error) => found.errors.push(error),
+                Report::Progress(_) | Report::Done | Report::Saved(_) | Report::Failed(_) => {}
             };
             let Err(error) = self.run_job(agent, &job, collect).await else {
                 return Ok(found);

@@ -103,6 +103,7 @@ impl Command {
             Self::ChangeVolumes(change) => match change {
                 ChangeVolumes::Move(it) => format!("move {}", it.volume),
                 ChangeVolumes::Restore(it) => format!("restore {} from {}", it.object, it.from),
+                ChangeVolumes::Revert(volume) => format!("revert to {volume}"),
                 ChangeVolumes::Cancel(volume) => format!("cancel {volume}"),
                 ChangeVolumes::StartEmpty(object) => format!("start {object} empty"),
             },

@@ -49,8 +49,10 @@ pub fn broken_invariants(state: &State) -> Vec<String> {
     for volume in state.volumes.values() {
         let add = |sum: &mut Resources| *sum = sum.plus(&volume.resources());
         add(by_agent.entry(volume.agent).or_default());
-        let namespace = volume.object.namespace.clone();
-        add(by_namespace.entry(namespace).or_default());
+        if volume.role.is_current() {
+            let namespace = volume.object.namespace.clone();
+            add(by_namespace.entry(namespace).or_default());
+        }
     }
     for agent in state.agents.values() {
         let used = by_agent.get(&agent.id).cloned().unwrap_or_default();

@@ -203,7 +203,9 @@ impl Disks {
             TransferSource::Volume(source) => {
                 self.content.insert(part.volume, self.content[&source]);
             }
-            TransferSource::Backup(..) => drop(self.restored.insert(part.volume)),
+            TransferSource::Backup(..) | TransferSource::Replaced(_) => {
+                self.restored.insert(part.volume);
+            }
         }
         self.finished
             .extend((is_final || !transfer.is_move()).then_some(part.volume));
@@ -428,4 +430,94 @@ fn a_held_group_starts_from_one_members_backup_and_can_be_restored_again() {
         );
     }
     world.cluster.check().unwrap();
+}
+
+#[test]
+fn a_full_namespace_can_move_and_restore_but_not_collect_copies() {
+    let mut world = world(Way::Warm);
+    world.commit(&[(DB, &with_volume(json!({})))]);
+    let spec = json!({"limit": {"disk": world.cluster.state.usage_of("default").disk}});
+    let namespace = object("Namespace", "default", "default", spec).unwrap();
+    world.cluster.accept(vec![namespace], Vec::new()).unwrap();
+    let first = volume(&world, DB, 0);
+    for is_move in [true, false] {
+        let id = match is_move {
+            true => move_to(&mut world, first.id, None),
+            false => restore(&mut world, &first, &[]),
+        };
+        assert_eq!(finish(&mut world, id.unwrap()), TransferPhase::Complete);
+        settle(&mut world);
+        assert_eq!(world.tasks(DB).len(), 1);
+    }
+    for (slot, cause) in [(0, "replaced volumes"), (1, "the new volumes add")] {
+        let refusal = restore(
+            &mut world,
+            &Volume {
+                slot,
+                ..first.clone()
+            },
+            &[],
+        )
+        .unwrap_err();
+        assert!(refusal.contains(cause), "{refusal}");
+    }
+    assert_eq!(world.cluster.state.active_transfers().count(), 0);
+    world.cluster.check().unwrap();
+}
+
+fn replicated(count: u32) -> Value {
+    stateful(json!({"name": "g", "count": count, "primary": {}}))
+}
+
+#[test]
+fn a_revert_makes_the_replaced_volume_the_primary_and_a_failed_one_keeps_it() {
+    let mut world = world(Way::Warm);
+    world.commit(&[(SET, &replicated(3))]);
+    settle(&mut world);
+    let [first, second] = [0, 1].map(|it| volume(&world, SET, it));
+    let revert = |world: &mut World| change(world, json!({"revert": second.id}));
+    assert!(revert(&mut world).unwrap_err().contains("not a replaced"));
+    let id = restore(&mut world, &first, &[0, 1, 2]).unwrap();
+    assert_eq!(finish(&mut world, id), TransferPhase::Complete);
+    settle(&mut world);
+    let id = revert(&mut world).unwrap();
+    advance(&mut world, Fail(id, String::new()));
+    let id = revert(&mut world).unwrap();
+    assert_eq!(finish(&mut world, id), TransferPhase::Complete);
+    settle(&mut world);
+    world.says(SET, "Healthy");
+    let (state, current) = (&world.cluster.state, volume(&world, SET, 1));
+    assert_eq!((current.id, current.orphaned), (second.id, None));
+    assert_eq!(
+        state.users_of(&current).next().unwrap().environment()["ROLE"],
+        "primary"
+    );
+    assert_eq!(
+        state
+            .volumes
+            .values()
+            .filter(|it| it.state == VolumeState::Ready)
+            .count(),
+        8,
+        "no copy is deleted"
+    );
+    world.cluster.check().unwrap();
+}
+
+#[test]
+fn the_volume_of_a_removed_member_is_no_replica() {
+    let mut world = world(Way::Warm);
+    for count in [2, 1] {
+        world.commit(&[(SET, &replicated(count))]);
+        settle(&mut world);
+    }
+    let lost = volume(&world, SET, 0);
+    world.cluster.apply(Command::RecordVolumes(RecordVolumes {
+        agent: lost.agent,
+        incarnation: 1,
+        found: Vec::new(),
+        missing: vec![lost.id],
+    }));
+    assert_eq!(volume(&world, SET, 1).state, VolumeState::Ready);
+    assert!(!world.cluster.state.has_data(&key(SET), 0, "data"));
 }

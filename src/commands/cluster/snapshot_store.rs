@@ -56,7 +56,14 @@ impl StoreFlags {
         let repository = Repository::open(&access, work.path())
             .await
             .map_err(refused)?;
-        let backups = repository.list().await.map_err(refused)?;
+        let listed = repository.list().await.map_err(refused)?;
+        let backups = listed.items;
+        if let Some(why) = listed.errors.first().filter(|_| self.backup.is_none()) {
+            let message = format!("the newest backup may be unreadable: {why}");
+            return Err(Failure::new(Exit::Refused, message)
+                .with_hint(alternatives(&backups))
+                .into());
+        }
         let backup = choose(&backups, self.backup.as_deref())?;
         let launcher = Launcher {
             directory: work.path().join("snapshot"),

@@ -248,6 +248,16 @@ fn status_table(rows: &[BackupStatus], palette: Palette) -> String {
     table.render(palette)
 }
 
+/// How a backup was taken, and whether it lacks its verification.
+pub(super) fn method_label(backup: &kelson_model::backup_status::Backup) -> String {
+    let note = if backup.unverified {
+        ", unverified"
+    } else {
+        ""
+    };
+    format!("{}{note}", backup.method.as_str())
+}
+
 fn backups_table(list: &BackupList, palette: Palette) -> String {
     let mut table = Table::new([
         "ID",
@@ -274,7 +284,7 @@ fn backups_table(list: &BackupList, palette: Palette) -> String {
                 .clone()
                 .unwrap_or(backup.slot.to_string())
                 .into(),
-            backup.method.as_str().into(),
+            method_label(backup).into(),
             Cell::optional(backup.size.map(|it| it.humanize())),
             backup.store.as_str().into(),
             backup.cluster.get(..8).unwrap_or(&backup.cluster).into(),

@@ -11,6 +11,7 @@ use kelson_model::view::{List, VolumeView};
 use kelson_model::volume_transfer::{ChangeVolumes, RestorePreview, RestoreQuery, TransferPhase};
 use serde_json::json;
 
+use super::backup::method_label;
 use super::transfers::{agent_id, follow, show, submit, transfers};
 use crate::commands::options::target::{Target, scope, status};
 use crate::context::Context;
@@ -242,7 +243,7 @@ fn describe(preview: &RestorePreview) -> String {
             backup.short_id(),
             backup.object,
             age(&backup.time.to_string(), now),
-            backup.method.as_str()
+            method_label(backup)
         ));
     }
     let empty = request

@@ -51,6 +51,39 @@ impl Move {
     }
 }
 
+/// The arguments of `volumes revert`.
+#[derive(Debug, Args)]
+pub(super) struct Revert {
+    /// The ID of a replaced volume (vol_3)
+    volume: VolumeId,
+    /// Restart its tasks on it; the volumes in use are kept as orphans
+    #[arg(long)]
+    yes: bool,
+    /// Wait until it is in place; exit 1 if that fails
+    #[arg(long)]
+    wait: bool,
+}
+
+impl Revert {
+    pub(super) async fn run(&self, client: &Client, context: &Context) -> Result<Exit> {
+        let volume = find_volume(client, context, &self.volume.to_string()).await?;
+        if !self.yes {
+            let message = format!(
+                "slot {} of {} would restart with the data of {}",
+                volume.slot, volume.object, volume.id
+            );
+            return Err(Failure::new(Exit::CheckFailed, message)
+                .with_hint("add --yes; the volumes in use are kept as orphans")
+                .into());
+        }
+        let id = submit(client, ChangeVolumes::Revert(self.volume)).await?;
+        show(
+            context,
+            follow(client, Some(&volume.object.namespace), &[id], self.wait).await?,
+        )
+    }
+}
+
 /// An ID needs no lookup, which a role in one namespace may not make.
 pub(super) async fn agent_id(client: &Client, name: Option<&str>) -> Result<Option<AgentId>> {
     let Some(name) = name else { return Ok(None) };

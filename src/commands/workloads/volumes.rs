@@ -31,6 +31,8 @@ pub(crate) struct Volumes {
 enum VolumeAction {
     /// Copy a volume to another node while its tasks run, then restart them there
     Move(transfers::Move),
+    /// Undo a restore: put a volume that it replaced back in use
+    Revert(transfers::Revert),
     /// List moves and restores with their progress
     Transfers,
     /// Cancel a move or restore, and keep the data as it was
@@ -54,6 +56,7 @@ pub(crate) async fn run(arguments: &Volumes, context: &Context) -> Result<Exit> 
         return match verb {
             VolumeAction::Delete { volume, yes } => delete(&client, context, *volume, *yes).await,
             VolumeAction::Move(request) => request.run(&client, context).await,
+            VolumeAction::Revert(request) => request.run(&client, context).await,
             VolumeAction::Transfers => transfers::list(&client, context).await,
             VolumeAction::Cancel { volume } => transfers::cancel(&client, context, *volume).await,
         };

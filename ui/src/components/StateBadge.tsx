@@ -5,7 +5,8 @@ import { ToneIcon } from "./ToneIcon";
 const STATES: [Tone, string[]][] = [
   ["ok", ["healthy", "synced", "running", "ready", "complete", "succeeded", "done", "healed"]],
   ["ok", ["leader", "follower", "alive", "deployed"]],
-  ["info", ["progressing", "staging", "starting", "creating", "waiting", "active"]],
+  ["info", ["progressing", "staging", "starting", "creating", "waiting", "active", "standby"]],
+  ["warn", ["held"]],
   [
     "warn",
     ["outofsync", "suspended", "paused", "stopping", "draining", "cordoned", "unready", "open"],

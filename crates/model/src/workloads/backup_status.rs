@@ -67,6 +67,9 @@ pub struct Backup {
     pub size: Option<Bytes>,
     /// The name of its BackupStore.
     pub store: String,
+    /// Whether this cluster took it after the last backup that it has verified.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub unverified: bool,
 }
 
 impl Backup {
@@ -81,7 +84,7 @@ impl Backup {
 pub struct BackupList {
     /// The oldest first.
     pub items: Vec<Backup>,
-    /// One message for each repository that could not be read.
+    /// One message for each repository that could not be read completely.
     pub errors: Vec<String>,
 }
 

@@ -22,6 +22,8 @@ pub enum ChangeVolumes {
     Cancel(VolumeId),
     /// Lets the volumes of this object that wait for a restore start empty.
     StartEmpty(ObjectKey),
+    /// Puts a volume that a restore has replaced back in use.
+    Revert(VolumeId),
 }
 
 /// A move.

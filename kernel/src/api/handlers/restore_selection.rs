@@ -47,8 +47,8 @@ fn destination(
     (is_wanted && !(query.only_missing && state.has_data(key, slot, &name))).then_some((slot, name))
 }
 
-/// Selects the newest backups, preferring this cluster's. With an ID, it selects that backup, and
-/// those of the slot's other volumes that are nearest to it in time.
+/// Selects the newest verified backups, preferring this cluster's. With an ID, it selects that
+/// backup, and those of the slot's other volumes that are nearest to it in time.
 pub(super) fn select(
     state: &State,
     key: &ObjectKey,
@@ -84,10 +84,16 @@ pub(super) fn select(
                     || it.volume != named.volume
                         && (&it.cluster, it.slot) == (&named.cluster, named.slot)
             });
-            backups.sort_by_key(|it| (it.id != named.id, it.time.0.abs_diff(named.time.0)));
+            backups.sort_by_key(|it| {
+                (
+                    it.id != named.id,
+                    it.unverified,
+                    it.time.0.abs_diff(named.time.0),
+                )
+            });
         }
         None => {
-            backups.sort_by_key(|it| (it.cluster == state.cluster, it.time.0));
+            backups.sort_by_key(|it| (it.cluster == state.cluster, !it.unverified, it.time.0));
             backups.reverse();
         }
     }

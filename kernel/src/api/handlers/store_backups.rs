@@ -46,17 +46,21 @@ pub(crate) async fn backups(Shared(kernel): Shared<Kernel>, params: QueryParams)
     let kernel = &kernel;
     let listings = stream::iter(owners).map(|owner| async move {
         let _permit = LISTINGS.acquire().await;
-        kernel
-            .operate_on(&owner, Operation::List, None)
-            .await
-            .map_err(|why| format!("{owner}: {why}"))
+        let listing = kernel.operate_on(&owner, Operation::List, None).await;
+        (owner, listing)
     });
     let listings: Vec<_> = listings.buffered(CONCURRENCY).collect().await;
-    for listing in listings {
-        match listing {
-            Ok(backups) => found.items.extend(backups),
-            Err(error) => found.errors.push(error),
-        }
+    for (owner, listing) in listings {
+        let errors = match listing {
+            Ok(list) => {
+                found.items.extend(list.items);
+                list.errors
+            }
+            Err(error) => vec![error],
+        };
+        found
+            .errors
+            .extend(errors.iter().map(|why| format!("{owner}: {why}")));
     }
     found.items.sort_by_key(|it| it.time);
     reply(found)

@@ -138,9 +138,14 @@ pub(crate) async fn preview(
     }
     for store in stores {
         let listed = kernel.list_backups(&from, &store, query.to.or(near)).await;
-        backups.extend(
-            listed.map_err(|why| refused(format!("cannot read the store {store}: {why}")))?,
-        );
+        let listed =
+            listed.map_err(|why| refused(format!("cannot read the store {store}: {why}")))?;
+        if let Some(why) = listed.errors.first().filter(|_| query.backup.is_none()) {
+            return Err(refused(format!(
+                "the newest backup in {store} may be unreadable, so choose one with --backup: {why}"
+            )));
+        }
+        backups.extend(listed.items);
     }
     offload(move || {
         let state = kernel.state();

@@ -131,6 +131,7 @@ pub(super) async fn fill(driver: &Driver, part: &TransferPart) -> Outcome<Option
     match &part.source {
         TransferSource::Volume(source) => copy(driver, part, *source).await,
         TransferSource::Backup(store, id) => restore(driver, part, store, id).await.map(|()| None),
+        TransferSource::Replaced(_) => Ok(None),
     }
 }
 
@@ -220,9 +221,10 @@ async fn restore(driver: &Driver, part: &TransferPart, store: &ObjectKey, id: &s
         .list_backups(&store.namespace, &store.name, Some(part.agent))
         .await
         .map_err(StreamError::unavailable)?;
-    let backup = backups.into_iter().find(|it| it.id == id);
-    let backup = backup.ok_or_else(|| {
-        StreamError::failed(format!("{} finds no backup {id:.8} in {store}", part.agent))
+    let backup = backups.items.into_iter().find(|it| it.id == id);
+    let backup = backup.ok_or_else(|| match backups.errors.first() {
+        Some(why) => StreamError::unavailable(why.clone()),
+        None => StreamError::failed(format!("{} finds no backup {id:.8} in {store}", part.agent)),
     })?;
     let (size, access) = (
         backup.size,

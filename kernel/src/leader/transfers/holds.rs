@@ -87,6 +87,8 @@ pub(crate) async fn run_holds(leader: LeaderTerm) -> LeaderLoopResult {
 
 async fn look_up(leader: LeaderTerm, (namespace, store, agent): Lookup, volumes: Vec<VolumeId>) {
     let backups = leader.list_backups(&namespace, &store, Some(agent)).await;
+    // An unreadable snapshot may be of any volume.
+    let backups = backups.and_then(|mut it| it.errors.pop().map_or(Ok(it.items), Err));
     let state = leader.state();
     for id in volumes {
         let Some(volume) = state.volumes.get(&id) else {

@@ -16,7 +16,9 @@ pub(super) fn required_role(state: &State, change: &ChangeVolumes) -> (Role, Acc
     let operator = |it: &ObjectKey| (Role::Operator, AccessScope::In(it.namespace.clone()));
     match change {
         ChangeVolumes::Move(it) => operator_of(state, it.volume),
-        ChangeVolumes::Cancel(volume) => operator_of(state, *volume),
+        ChangeVolumes::Cancel(volume) | ChangeVolumes::Revert(volume) => {
+            operator_of(state, *volume)
+        }
         ChangeVolumes::StartEmpty(object) => operator(object),
         ChangeVolumes::Restore(it) if it.from == it.object.namespace => operator(&it.object),
         // It gives one tenant's data to another.

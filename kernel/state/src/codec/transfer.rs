@@ -39,9 +39,12 @@ macro_rules! variants {
 numbers!(TransferPhase, "phase of a transfer" {
     0 = Copying, 1 = Switching, 2 = Complete, 3 = Failed,
 });
-variants!(TransferSource, "source of a transfer" { 0 = Volume(id), 1 = Backup(store, id) });
+variants!(TransferSource, "source of a transfer" {
+    0 = Volume(id), 1 = Backup(store, id), 2 = Replaced(id),
+});
 variants!(ChangeVolumes, "change of volumes" {
     0 = Move(request), 1 = Restore(request), 2 = Cancel(volume), 3 = StartEmpty(object),
+    4 = Revert(volume),
 });
 variants!(AdvanceVolumes, "step of a transfer" {
     0 = Report(id, progress, message), 1 = Stop(id), 2 = Switch(id), 3 = Fail(id, message),

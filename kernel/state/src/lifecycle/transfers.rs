@@ -80,6 +80,7 @@ pub fn disruption(state: &State, transfer: &Transfer) -> Option<String> {
 /// Repeats the checks of the request, since the cluster has changed during the copy.
 fn check(state: &State, transfer: &Transfer) -> Result<(), String> {
     state.transfer_obstacle(transfer).map_or(Ok(()), Err)?;
+    state.transfer_over_quota(transfer).map_or(Ok(()), Err)?;
     let source = transfer.moved().find_map(|it| state.volumes.get(&it));
     let Some((source, part)) = source.zip(transfer.parts.first()) else {
         let is_open = |agent| {
@@ -153,6 +154,7 @@ pub(crate) fn switch(state: &mut State, context: &Context, transfer: &Transfer) 
         let Some(mut new) = state.volumes.get(&part.volume).map(|it| Volume::clone(it)) else {
             continue;
         };
+        new.orphaned = None;
         if let Some(old) = replaced
             .iter()
             .find(|it| (&it.object, it.slot, &it.name) == (&new.object, new.slot, &new.name))
@@ -164,6 +166,7 @@ pub(crate) fn switch(state: &mut State, context: &Context, transfer: &Transfer) 
         }
         changes.push(match &part.source {
             TransferSource::Volume(old) => format!("{old} is now {} on {}", new.id, new.agent),
+            TransferSource::Replaced(id) => format!("{id} is in use again"),
             TransferSource::Backup(_, id) => {
                 format!("backup {id:.8} is now {} on {}", new.id, new.agent)
             }
@@ -214,8 +217,8 @@ pub(crate) fn switch(state: &mut State, context: &Context, transfer: &Transfer) 
 
 /// Deletes the standby volumes, and lets the tasks start on their old ones.
 pub(crate) fn fail(state: &mut State, context: &Context, transfer: &Transfer, why: &str) {
-    for part in &transfer.parts {
-        if let Some(volume) = state.volumes.get(&part.volume).cloned() {
+    for id in transfer.created() {
+        if let Some(volume) = state.volumes.get(&id).cloned() {
             delete(
                 state,
                 Volume {

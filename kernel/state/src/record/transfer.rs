@@ -57,6 +57,8 @@ pub enum TransferSource {
     Volume(VolumeId),
     /// A BackupStore, and the ID of a backup in it.
     Backup(ObjectKey, String),
+    /// The volume itself, which a restore has replaced. Nothing is copied.
+    Replaced(VolumeId),
 }
 
 impl Transfer {
@@ -64,8 +66,16 @@ impl Transfer {
     pub fn moved(&self) -> impl Iterator<Item = VolumeId> {
         self.parts.iter().filter_map(|it| match it.source {
             TransferSource::Volume(id) => Some(id),
-            TransferSource::Backup(..) => None,
+            TransferSource::Backup(..) | TransferSource::Replaced(_) => None,
         })
+    }
+
+    /// The volumes that it has created, which do not outlast its failure.
+    pub(crate) fn created(&self) -> impl Iterator<Item = VolumeId> {
+        let parts = self.parts.iter();
+        parts
+            .filter(|it| !matches!(it.source, TransferSource::Replaced(_)))
+            .map(|it| it.volume)
     }
 
     /// Whether it is a move, and not a restore.

@@ -100,7 +100,7 @@ pub fn transfer_view(transfer: &Transfer) -> TransferView {
         |from: Option<WallTime>, to: Option<WallTime>| Some(to?.0.saturating_sub(from?.0));
     let volumes = transfer.parts.iter().map(|part| TransferredVolume {
         source: match &part.source {
-            TransferSource::Volume(id) => id.to_string(),
+            TransferSource::Volume(id) | TransferSource::Replaced(id) => id.to_string(),
             TransferSource::Backup(_, id) => id.clone(),
         },
         volume: part.volume.to_string(),

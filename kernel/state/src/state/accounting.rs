@@ -88,6 +88,19 @@ impl State {
         Some(agent)
     }
 
+    /// Changes the usage of a volume's agent, and of its namespace unless it is a second copy.
+    pub(super) fn account_volume(
+        &mut self,
+        volume: &crate::record::Volume,
+        change: impl Fn(&Resources) -> Resources,
+    ) {
+        if volume.role.is_current() {
+            self.account(&volume.object.namespace, volume.agent, change);
+        } else if let Some(agent) = self.records.agents.get_mut(&volume.agent) {
+            Arc::make_mut(agent).account(&volume.object.namespace, change);
+        }
+    }
+
     fn charge(&mut self, seat: &SeatId, change: impl Fn(&Resources) -> Resources) {
         if let Some(seat) = self.records.seats.get_mut(seat) {
             let seat = Arc::make_mut(seat);

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use kelson_model::agent::AgentState;
 use kelson_model::id::{AgentId, Index};
 use kelson_model::object::{Namespace, ObjectKey};
+use kelson_model::quantity::Bytes;
 use kelson_model::volume::VolumeState;
 use kelson_model::volume_transfer::TransferPhase;
 
@@ -15,6 +16,10 @@ use crate::tasks::TaskRef;
 
 /// The number of ended transfers that are retained.
 const RETAINED: usize = 500;
+
+fn total_size<'a>(volumes: impl Iterator<Item = &'a Arc<Volume>>) -> u64 {
+    volumes.fold(0, |sum, it| it.size.0.saturating_add(sum))
+}
 
 impl State {
     /// The transfers that have not ended, oldest first.
@@ -114,6 +119,38 @@ impl State {
         all.filter(is_replaced).cloned().collect()
     }
 
+    /// The quota that the switch of a transfer would exceed by adding disk.
+    pub(crate) fn transfer_over_quota(&self, transfer: &Transfer) -> Option<String> {
+        let new = transfer
+            .parts
+            .iter()
+            .filter_map(|it| self.volumes.get(&it.volume));
+        let growth = total_size(new).saturating_sub(total_size(self.replaced_by(transfer).iter()));
+        let quota = self.exceeded_quota(&transfer.object.namespace, &Volume::disk(Bytes(growth)));
+        Some(
+            quota
+                .filter(|_| growth > 0)?
+                .describe("the new volumes add"),
+        )
+    }
+
+    /// The namespace, or ancestor, whose standby and replaced volumes exceed its disk quota. They
+    /// have that allowance apart from its usage, so that a full namespace can move and restore.
+    pub(crate) fn copies_over_quota<'a>(&self, namespace: &'a Namespace) -> Option<&'a str> {
+        namespace.ancestors().find(|path| {
+            let copies = self.volumes.values().filter(|it| {
+                !it.role.is_current()
+                    && it.state != VolumeState::Going
+                    && it.object.namespace.ancestors().any(|it| it == *path)
+            });
+            self.declared(path).is_some_and(|it| {
+                it.limit
+                    .exceeded_by(&Volume::disk(Bytes(total_size(copies))))
+                    .is_some()
+            })
+        })
+    }
+
     /// Why a transfer can never complete.
     pub fn transfer_obstacle(&self, transfer: &Transfer) -> Option<String> {
         if !transfer.is_move()
@@ -198,10 +235,7 @@ impl State {
     /// completed them. Agents report what they have.
     pub(super) fn abandon_transfers(&mut self) {
         for transfer in Vec::from_iter(self.active_transfers().cloned()) {
-            transfer
-                .parts
-                .iter()
-                .for_each(|it| self.drop_volume(it.volume));
+            transfer.created().for_each(|it| self.drop_volume(it));
             self.put_transfer(Transfer {
                 phase: TransferPhase::Failed,
                 message: "the control plane was restored".to_owned(),

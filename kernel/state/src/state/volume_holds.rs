@@ -70,8 +70,11 @@ impl State {
             true => self.group_slots(key, slot),
             false => slot..slot.saturating_add(1),
         };
+        // A scale-down leaves volumes that no member serves.
+        let groups = self.slot_groups(key).unwrap_or_default();
         self.volumes_of(key).any(|it| {
             slots.contains(&it.slot)
+                && (it.slot == slot || groups.iter().any(|group| group.contains(&it.slot)))
                 && it.name == name
                 && it.state == VolumeState::Ready
                 && self

@@ -214,9 +214,7 @@ impl State {
         self.remove_volume(volume.id);
         self.touch_shared_volume(&volume.object);
         self.volume_index.add(&volume);
-        self.account(&volume.object.namespace, volume.agent, |used| {
-            used.plus(&volume.resources())
-        });
+        self.account_volume(&volume, |used| used.plus(&volume.resources()));
         self.records.volumes.insert(volume.id, Arc::new(volume));
     }
 
@@ -239,9 +237,7 @@ impl State {
         self.touch_shared_volume(&volume.object);
         self.volume_index.remove(&volume);
         let takes = volume.resources();
-        self.account(&volume.object.namespace, volume.agent, |used| {
-            used.minus(&takes)
-        });
+        self.account_volume(&volume, |used| used.minus(&takes));
         Some(volume.agent)
     }
 

@@ -1599,6 +1599,7 @@ export interface components {
             slot: number;
             store: string;
             time: string;
+            unverified?: boolean;
             volume: string;
         };
         BackupKeysAnswer: {
@@ -1711,6 +1712,8 @@ export interface components {
             cancel: components["schemas"]["VolumeId"];
         } | {
             startEmpty: components["schemas"]["ObjectKeyInput"];
+        } | {
+            revert: components["schemas"]["VolumeId"];
         };
         /** @enum {string} */
         CheckState: "unknown" | "healthy" | "unhealthy";

@@ -12,6 +12,13 @@ import { Time } from "@/components/Time";
 import { useList } from "@/components/useList";
 import { bytes, parseQuantity } from "@/format";
 
+/** The state that `kelson volumes` shows. */
+function stateOf({ state, role, held }: Schemas["VolumeView"]) {
+  if (state === "going") return "deleting";
+  if (held) return "held";
+  return state === "missing" || !role || role === "current" ? state : role;
+}
+
 const COLUMNS: Column<Schemas["VolumeView"]>[] = [
   {
     header: "Volume",
@@ -25,10 +32,10 @@ const COLUMNS: Column<Schemas["VolumeView"]>[] = [
   {
     header: "State",
     sort: "state",
-    cell: ({ state, orphanedAt }) => (
+    cell: (volume) => (
       <span className="row">
-        <StateBadge state={state === "going" ? "deleting" : state} />
-        {orphanedAt && <Badge tone="warn">Orphaned</Badge>}
+        <StateBadge state={stateOf(volume)} />
+        {volume.orphanedAt && <Badge tone="warn">Orphaned</Badge>}
       </span>
     ),
   },

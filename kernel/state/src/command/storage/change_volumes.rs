@@ -43,6 +43,7 @@ pub(crate) fn apply(
     match command {
         ChangeVolumes::Move(request) => start_move(state, context, request)?,
         ChangeVolumes::Restore(request) => start_restore(state, context, request)?,
+        ChangeVolumes::Revert(id) => start_revert(state, context, *id)?,
         ChangeVolumes::Cancel(id) => {
             let volume = find(state, *id)?;
             let transfer = state.transfer_of(&volume.object, volume.slot).cloned();
@@ -77,7 +78,30 @@ pub(crate) fn apply(
             }
         }
     }
+    if let Some(transfer) = state.active_transfer(context.index) {
+        check_quota(state, transfer)?;
+    }
     Ok(context.done(None))
+}
+
+fn check_quota(state: &State, transfer: &Transfer) -> Result<(), Refusal> {
+    if let Some(why) = state.transfer_over_quota(transfer) {
+        return Err(refuse(
+            why,
+            "raise the quota, or delete orphaned and lost volumes",
+        ));
+    }
+    if transfer.created().next().is_some()
+        && let Some(path) = state.copies_over_quota(&transfer.object.namespace)
+    {
+        return Err(refuse(
+            format!(
+                "the standby and replaced volumes of namespace {path} would exceed its disk quota"
+            ),
+            "delete replaced volumes, wait for other transfers, or raise the quota",
+        ));
+    }
+    Ok(())
 }
 
 fn find(state: &State, id: VolumeId) -> Result<Arc<Volume>, Refusal> {
@@ -121,9 +145,8 @@ fn begin(
     })
 }
 
-/// Checks the chosen agent and the quota, and records what the tasks will need there.
+/// Checks the chosen agent, and records what the tasks will need there.
 fn admit(
-    state: &State,
     transfer: &mut Transfer,
     relocation: &Relocation<'_>,
     chosen: Result<AgentId, String>,
@@ -136,12 +159,7 @@ fn admit(
             "choose another agent, or add capacity; see `kelson agents`",
         )
     })?;
-    if let Some(quota) = state.exceeded_quota(&transfer.object.namespace, &relocation.disk()) {
-        return Err(refuse(
-            format!("{what}: {quota}"),
-            "both copies count against the quota: raise it, or delete orphaned and lost volumes",
-        ));
-    }
+
     transfer.needs.push((agent, relocation.needs_on(agent)));
     Ok(agent)
 }
@@ -154,7 +172,7 @@ fn add_standby(
 ) -> TransferPart {
     let volume = state.next_volume();
     let origin = match &source {
-        TransferSource::Volume(id) => id.to_string(),
+        TransferSource::Volume(id) | TransferSource::Replaced(id) => id.to_string(),
         TransferSource::Backup(_, id) => format!("backup {id:.8}"),
     };
     let message = format!(
@@ -246,7 +264,7 @@ fn start_move(state: &mut State, context: &Context, request: &MoveVolume) -> Res
         || relocation.choose(Some(from), (!converts).then_some(from)),
         Ok,
     );
-    let agent = admit(state, &mut transfer, &relocation, chosen)?;
+    let agent = admit(&mut transfer, &relocation, chosen)?;
     for new in labels
         .into_iter()
         .zip(volumes.iter().map(|it| TransferSource::Volume(it.id)))
@@ -353,16 +371,15 @@ fn start_restore(
         let slots = [(key.clone(), slot)];
         let home = state.volumes_of_slot(key, slot).next().map(|it| it.agent);
         let relocation = Relocation::new(state, &slots, &labels, home);
-        let chosen = match (anchor(state, request, slot), request.to) {
-            (Some(it), Some(to)) if it.agent != to => Err(format!(
-                "its tasks also need {} on {}; move that first",
-                it.id, it.agent
-            )),
-            (Some(it), _) => Ok(it.agent),
-            (None, Some(to)) => Ok(to),
+        let is_replaced = |old: &Volume| {
+            request.emptied.contains(&old.slot) || distinct.contains(&(old.slot, &old.name))
+        };
+        let chosen = match (anchor(state, key, slot, is_replaced), request.to) {
+            (anchor, Some(to)) => beside(anchor, to),
+            (Some(it), None) => Ok(it.agent),
             (None, None) => relocation.choose(before.get(&slot).copied(), None),
         };
-        let agent = admit(state, &mut transfer, &relocation, chosen)?;
+        let agent = admit(&mut transfer, &relocation, chosen)?;
         for new in labels.into_iter().zip(sources) {
             transfer.parts.push(add_standby(state, context, agent, new));
         }
@@ -371,18 +388,103 @@ fn start_restore(
     Ok(())
 }
 
+/// Restores a slot from the volumes that one switch has replaced. If that switch also replaced
+/// other members of its replicated group, they restart empty and copy this one.
+fn start_revert(state: &mut State, context: &Context, id: VolumeId) -> Result<(), Refusal> {
+    let named = find(state, id)?;
+    let (key, slot, agent) = (&named.object, named.slot, named.agent);
+    if (named.role, named.state) != (VolumeRole::Replaced, VolumeState::Ready) {
+        return Err(refuse(
+            format!("{id} is not a replaced volume with data"),
+            SEE_VOLUMES,
+        ));
+    }
+    if state
+        .slot_requests(key, slot)
+        .iter()
+        .all(|it| it.name != named.name)
+    {
+        return Err(refuse(
+            format!("{key} declares no volume '{}' for slot {slot}", named.name),
+            "commit its manifest first",
+        ));
+    }
+    let peers = Vec::from_iter(
+        state
+            .volumes
+            .values()
+            .filter(|it| {
+                it.role == VolumeRole::Replaced
+                    && it.object == *key
+                    && it.orphaned == named.orphaned
+            })
+            .cloned(),
+    );
+    let own = peers
+        .iter()
+        .filter(|it| (it.slot, it.agent, it.state) == (slot, agent, VolumeState::Ready));
+    let mut returning = BTreeMap::from_iter(own.map(|it| (&it.name, it.id)));
+    returning.insert(&named.name, id);
+    let (group, mut emptied) = (state.group_slots(key, slot), BTreeSet::new());
+    let is_other_member = |it: &u32| *it != slot && group.contains(it);
+    if state.is_replicated(key, slot) && peers.iter().any(|it| is_other_member(&it.slot)) {
+        let members = state.volumes_of(key).chain(&peers).map(|it| it.slot);
+        emptied.extend(members.filter(is_other_member));
+    }
+    let slots = emptied
+        .iter()
+        .copied()
+        .chain([slot])
+        .map(|it| (key.clone(), it));
+    let mut transfer = begin(state, context, key, slots.collect())?;
+    transfer.emptied.extend(&emptied);
+    state.put_transfer(transfer.clone());
+    discard_held(state, context, &transfer.slots);
+    let is_replaced = |old: &Volume| {
+        emptied.contains(&old.slot) || old.slot == slot && returning.contains_key(&old.name)
+    };
+    let chosen = beside(anchor(state, key, slot, is_replaced), agent);
+    let home = state.volumes_of_slot(key, slot).next().map(|it| it.agent);
+    let slots = [(key.clone(), slot)];
+    admit(
+        &mut transfer,
+        &Relocation::new(state, &slots, &[], home),
+        chosen,
+    )?;
+    transfer
+        .parts
+        .extend(returning.into_values().map(|volume| TransferPart {
+            source: TransferSource::Replaced(volume),
+            volume,
+            agent,
+        }));
+    state.put_transfer(transfer);
+    Ok(())
+}
+
+/// `agent`, unless the slot's anchor is elsewhere.
+fn beside(anchor: Option<&Arc<Volume>>, agent: AgentId) -> Result<AgentId, String> {
+    match anchor.filter(|it| it.agent != agent) {
+        Some(it) => Err(format!(
+            "its tasks also need {} on {}; move that first",
+            it.id, it.agent
+        )),
+        None => Ok(agent),
+    }
+}
+
 /// A volume that the tasks of a restored slot will also mount, which decides their agent.
-fn anchor<'a>(state: &'a State, request: &RestoreVolumes, slot: u32) -> Option<&'a Arc<Volume>> {
-    let tied = companions(state, &(request.object.clone(), slot));
+fn anchor<'a>(
+    state: &'a State,
+    key: &ObjectKey,
+    slot: u32,
+    is_replaced: impl Fn(&Volume) -> bool,
+) -> Option<&'a Arc<Volume>> {
+    let tied = companions(state, &(key.clone(), slot));
     let parts = state.active_transfers().flat_map(|it| &it.parts);
     let mut standby = parts.filter_map(|it| state.volumes.get(&it.volume));
     let is_kept = |volume: &&Arc<Volume>| {
-        let is_replaced = volume.object == request.object
-            && (request.emptied.contains(&volume.slot)
-                || request
-                    .volumes
-                    .iter()
-                    .any(|it| it.slot == volume.slot && it.name == volume.name));
+        let is_replaced = volume.object == *key && is_replaced(volume);
         !is_replaced && volume.state != VolumeState::Missing && state.is_agent_ready(volume.agent)
     };
     let kept = tied
