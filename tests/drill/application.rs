@@ -2,14 +2,17 @@
 
 use std::io::{Read as _, Write as _};
 use std::net::TcpStream;
+use std::path::Path;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
 use kelson_testkit::containers::{ImageBuilder, LanHost};
 use kelson_testkit::programs::Package;
-use kelson_testkit::status;
+use kelson_testkit::{S3Store, status};
 
 use crate::cluster::{Cluster, eventually};
+use crate::databases::{self, DATABASES};
+use crate::total_loss;
 
 pub(crate) const WEB_INSTANCES: usize = 6;
 const MANIFEST: &str = "kelson/application.yaml";
@@ -31,23 +34,19 @@ esac
 pub(crate) struct Application {
     /// The host with the database's volume.
     pub(crate) database: usize,
+    /// Present with the replicated databases.
+    pub(crate) store: Option<S3Store>,
     image: String,
     release: u32,
 }
 
 impl Application {
-    pub(crate) fn deploy(cluster: &Cluster, database: usize) -> Result<Self> {
+    pub(crate) fn deploy(cluster: &Cluster, database: usize, psql: Option<&Path>) -> Result<Self> {
         let redis = Package::find("redis-server")?.context("Redis is unavailable")?;
-        let image = ImageBuilder::busybox()?
+        let mut image = ImageBuilder::busybox()?
             .program(redis.file("usr/bin/redis-server"), "/bin/redis-server")?
             .file("/www/index.html", "up", 0o644)?
-            .file("/www/cgi-bin/write", WRITE, 0o755)?
-            .push(&cluster.registry, "shop:1")?
-            .reference;
-        let manifest = include_str!("application.yaml")
-            .replace("IMAGE", &image)
-            .replace("DATABASE_NODE", &cluster.hosts[database].name);
-        cluster.repo.commit_file(MANIFEST, manifest, "deploy")?;
+            .file("/www/cgi-bin/write", WRITE, 0o755)?;
         let url = format!("git://{}{}", LanHost::BRIDGE, cluster.repo.path().display());
         // The short interval stands in for a webhook.
         cluster.cli.ok(&[
@@ -59,9 +58,25 @@ impl Application {
             "--interval",
             "5s",
         ])?;
+        let mut manifest = include_str!("application.yaml").to_owned();
+        let mut store = None;
+        if let Some(psql) = psql {
+            store = Some(total_loss::add_store(cluster)?);
+            DATABASES.iter().try_for_each(|it| it.install(cluster))?;
+            image = databases::add_clients(image, psql)?;
+            manifest = manifest
+                .replace("path: /data", "path: /data, backup: {store: offsite}")
+                .replace("RELEASE:", &format!("{}, RELEASE:", databases::SECRETS));
+        }
+        let image = image.push(&cluster.registry, "shop:1")?.reference;
+        let manifest = manifest
+            .replace("IMAGE", &image)
+            .replace("DATABASE_NODE", &cluster.hosts[database].name);
+        cluster.repo.commit_file(MANIFEST, manifest, "deploy")?;
         eventually("the application is healthy", || check_settled(cluster))?;
         Ok(Self {
             database,
+            store,
             image,
             release: 0,
         })
@@ -124,7 +139,9 @@ pub(crate) fn check_settled(cluster: &Cluster) -> Result<()> {
         .iter()
         .filter(|it| it["kind"] != "Source")
     {
-        ensure!(status::is_well(object), "{object}");
+        // A Stateful reports no desired number of tasks.
+        let is_healthy_stateful = object["kind"] == "Stateful" && object["health"] == "Healthy";
+        ensure!(is_healthy_stateful || status::is_well(object), "{object}");
     }
     ensure!(
         now["networkProblems"].is_null(),

@@ -10,9 +10,18 @@ cat /proc/sys/kernel/random/uuid >/run/boot_id
 mount --bind /run/boot_id /proc/sys/kernel/random/boot_id
 mount -t tmpfs none /dev/net
 mknod -m 666 /dev/net/tun c 10 200
+# The package creates an account for the agent.
+{ cat /etc/passwd && echo "drill:x:$OWNER:$OWNER::/run/disk/home:/bin/false"; } >/run/passwd
+mount --bind /run/passwd /etc/passwd
 mount -o loop "$DISK" /run/disk
 install -d -o "$OWNER" -g "$OWNER" -m 700 /run/disk/data /run/disk/home
 export HOME=/run/disk/home
+if [ -n "${KELSON_DEPENDENCY_CACHE:-}" ]; then
+    cache=$KELSON_DEPENDENCY_CACHE
+    mkdir /run/upper /run/work
+    mount -t overlay none -o "lowerdir=$cache,upperdir=/run/upper,workdir=/run/work" "$cache"
+    find "$cache" -maxdepth 2 -exec chown "$OWNER" {} +
+fi
 for group in $CGROUPS; do
     mkdir -p "$group"
     chown -R "$OWNER" "$group"
@@ -23,9 +32,6 @@ exec >&2
 
 # The drill plugs in the network, and then sends the arguments that only the first start gets.
 read -r once
-busybox ip link set lo up
-busybox ip address add "$ADDRESS/24" dev eth0
-busybox ip link set eth0 up
 role=$1
 shift
 while :; do

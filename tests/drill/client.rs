@@ -4,6 +4,7 @@
 
 use std::io::{Read as _, Write as _};
 use std::net::{SocketAddr, TcpStream};
+use std::ops::Range;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::sync::{Arc, Mutex};
 use std::thread::{sleep, spawn};
@@ -12,7 +13,6 @@ use std::time::{Duration, Instant};
 use anyhow::{Context as _, Result, ensure};
 
 pub(crate) const TIMEOUT: Duration = Duration::from_secs(5);
-const WRITE_INTERVAL: Duration = Duration::from_millis(125);
 const CHECK_INTERVAL: Duration = Duration::from_millis(500);
 const CHECK_TIMEOUT: Duration = Duration::from_secs(1);
 
@@ -24,12 +24,28 @@ pub(crate) struct Answer {
     pub(crate) error: Option<String>,
 }
 
+impl Answer {
+    /// Whether it was in flight during one of these periods.
+    pub(crate) fn overlaps(&self, periods: &[Range<Instant>]) -> bool {
+        periods
+            .iter()
+            .any(|it| self.received >= it.start && self.sent < it.end)
+    }
+}
+
 /// Its threads end when it is dropped.
 pub(crate) struct Client(Arc<Mutex<Vec<Answer>>>);
 
 impl Client {
-    pub(crate) fn start(ingresses: impl Iterator<Item = SocketAddr>) -> Self {
-        let ingresses: Vec<_> = ingresses.map(|it| (it, watch_health(it))).collect();
+    pub(crate) fn start(
+        ingresses: Vec<SocketAddr>,
+        script: &'static str,
+        interval: Duration,
+    ) -> Self {
+        let ingresses: Vec<_> = ingresses
+            .into_iter()
+            .map(|it| (it, watch_health(it)))
+            .collect();
         let client = Self(Arc::default());
         let answers = Arc::downgrade(&client.0);
         spawn(move || {
@@ -40,7 +56,7 @@ impl Client {
                 let answers = answers.clone();
                 spawn(move || {
                     let sent = Instant::now();
-                    let error = write(ingress, id).err().map(|it| format!("{it:#}"));
+                    let error = write(ingress, script, id).err().map(|it| format!("{it:#}"));
                     let answer = Answer {
                         id,
                         sent,
@@ -51,7 +67,7 @@ impl Client {
                         answers.lock().unwrap().push(answer);
                     }
                 });
-                sleep(WRITE_INTERVAL);
+                sleep(interval);
             }
         });
         client
@@ -101,9 +117,14 @@ pub(crate) fn get(address: SocketAddr, path: &str) -> Result<String> {
     )
 }
 
-fn write(ingress: Option<SocketAddr>, id: u64) -> Result<()> {
+pub(crate) fn read(ingress: SocketAddr, script: &str) -> Result<String> {
+    let request = format!("GET /cgi-bin/{script} HTTP/1.0\r\nHost: shop.test\r\n\r\n");
+    exchange(ingress, &request, TIMEOUT)
+}
+
+pub(crate) fn write(ingress: Option<SocketAddr>, script: &str, id: u64) -> Result<()> {
     let (ingress, body) = (ingress.context("no ingress is healthy")?, format!("{id}\n"));
-    let head = "POST /cgi-bin/write HTTP/1.0\r\nHost: shop.test\r\nContent-Length";
+    let head = format!("POST /cgi-bin/{script} HTTP/1.0\r\nHost: shop.test\r\nContent-Length");
     let answer = exchange(
         ingress,
         &format!("{head}: {}\r\n\r\n{body}", body.len()),

@@ -1,6 +1,7 @@
 //! Three zones, each with a member, a root agent and an unprivileged agent, on one switch.
 
 use std::fs;
+use std::net::SocketAddr;
 use std::ops::Range;
 use std::path::PathBuf;
 use std::process::{Child, Stdio};
@@ -16,7 +17,7 @@ use crate::host::{Host, output};
 
 pub(crate) const MEMBERS: Range<usize> = 0..3;
 pub(crate) const AGENTS: Range<usize> = 3..9;
-pub(crate) const INGRESS_PORT: u16 = 8080;
+const INGRESS_PORT: u16 = 8080;
 pub(crate) const GIT_PORT: &str = "9418";
 /// The deadline of steps for which the manual states no bound.
 pub(crate) const DEFAULT_TIMEOUT: Duration = Duration::from_secs(180);
@@ -64,7 +65,7 @@ pub(crate) struct Cluster {
 }
 
 impl Cluster {
-    pub(crate) fn start(released: Option<PathBuf>) -> Result<Self> {
+    pub(crate) fn start(released: Option<PathBuf>, has_software: bool) -> Result<Self> {
         containers::share_checkout()?;
         LanHost::create(0)?;
         let mut folder = TempDir::with_prefix("kelson-drill-")?;
@@ -80,7 +81,7 @@ impl Cluster {
             .arg(repo.path())
             .stderr(Stdio::null())
             .spawn()?;
-        let cli = Cli::new(programs::kelson()?, None, folder.path());
+        let cli = Cli::new(programs::kelson()?, None, repo.path());
         let mut cluster = Self {
             hosts: Vec::new(),
             cli: cli.with_credentials(folder.path().join("credentials")),
@@ -102,8 +103,8 @@ impl Cluster {
             Ok(())
         })?;
         for zone in ZONES {
-            cluster.add_agent(zone, "root", 0)?;
-            cluster.add_agent(zone, "user", 4321)?;
+            cluster.add_agent(zone, "root", 0, has_software)?;
+            cluster.add_agent(zone, "user", 4321, has_software)?;
         }
         eventually("all agents are ready", || cluster.check_agents())?;
         Ok(cluster)
@@ -157,28 +158,41 @@ impl Cluster {
         Ok(())
     }
 
-    fn add_agent(&mut self, zone: char, name: &str, user: u32) -> Result<()> {
+    fn add_agent(&mut self, zone: char, name: &str, user: u32, has_software: bool) -> Result<()> {
         let mut host = self.new_host(name, zone, "agent")?;
         host.user = user;
+        host.has_software = has_software;
+        self.hosts.push(host);
+        self.join_agent(self.hosts.len() - 1, &self.join_arguments("agent")?)
+    }
+
+    pub(crate) fn join_agent(&mut self, host: usize, join: &str) -> Result<()> {
+        let host = &mut self.hosts[host];
         host.power_on()?;
-        let (join, name, address) = (self.join_arguments("agent")?, &host.name, &host.address);
+        let (name, address, zone) = (&host.name, &host.address, host.zone);
         let mut flags = format!("--ingress 0.0.0.0:{INGRESS_PORT}");
-        if user == 0 && self.released.is_none() {
+        if host.user == 0 && self.released.is_none() {
             // The one setting of a node with a firewall.
             flags += " --firewall-allow 192.0.2.0/24";
         }
         host.start(&format!(
             "{join} --name {name} --address {address} --attribute zone={zone} {flags}"
-        ))?;
-        self.hosts.push(host);
-        Ok(())
+        ))
+    }
+
+    pub(crate) fn ingresses(&self) -> Vec<SocketAddr> {
+        let address = |it: &Host| SocketAddr::new(it.address.parse().unwrap(), INGRESS_PORT);
+        self.hosts[AGENTS].iter().map(address).collect()
     }
 
     /// Fails unless all agents are ready and have no condition.
     pub(crate) fn check_agents(&self) -> Result<()> {
         let agents = self.cli.json(&["agents"])?;
-        ensure!(items(&agents["items"]).len() == AGENTS.len(), "{agents}");
-        for agent in items(&agents["items"]) {
+        let present = items(&agents["items"])
+            .iter()
+            .filter(|it| it["state"] != "gone");
+        ensure!(present.clone().count() == AGENTS.len(), "{agents}");
+        for agent in present {
             ensure!(
                 agent["state"] == "ready" && items(&agent["conditions"]).is_empty(),
                 "{agent}"
@@ -216,6 +230,21 @@ impl Cluster {
                 drop_packets("forward", &format!("ip saddr {one} ip daddr {other}"))?;
                 drop_packets("forward", &format!("ip saddr {other} ip daddr {one}"))
             })
+    }
+
+    /// Keeps what the CLI and the databases report, for the diagnosis of a failure.
+    pub(crate) fn save_state(&self, label: &str) {
+        let reports =
+            ["status", "agents", "tasks", "volumes", "events"].map(|it| self.cli.run(&[it]));
+        let mut state = Vec::from_iter(reports.iter().flatten().map(ToString::to_string));
+        for task in self.cli.tasks().unwrap_or_default() {
+            if task.to_string().contains("Stateful") {
+                let log = self.cli.run(&["logs", task["id"].as_str().unwrap()]);
+                state.extend(log.map(|it| format!("=== {task}\n{it}")));
+            }
+        }
+        let file = self.folder.path().join(format!("{label}-state.txt"));
+        fs::write(file, state.join("\n")).unwrap();
     }
 
     /// Boots the hosts that are off.

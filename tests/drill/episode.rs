@@ -2,6 +2,7 @@
 
 use std::fmt::Write as _;
 use std::ops::Range;
+use std::path::Path;
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
@@ -11,15 +12,20 @@ use kelson_testkit::{bounds, status};
 
 use crate::application::{self, Application, check_settled};
 use crate::client::Client;
-use crate::cluster::{AGENTS, Cluster, INGRESS_PORT, by, eventually};
+use crate::cluster::{AGENTS, Cluster, by, eventually};
+use crate::database_log::DatabaseLog;
+use crate::databases::DATABASES;
 use crate::faults::{Active, Outage};
 use crate::schedule::{Episode, Fault};
 use crate::status_log::StatusLog;
-use crate::verdict;
+use crate::{total_loss, verdict};
+
+const WRITE_INTERVAL: Duration = Duration::from_millis(125);
 
 pub(crate) struct Drill {
     client: Client,
     status: StatusLog,
+    pub(crate) databases: Vec<DatabaseLog>,
     pub(crate) cluster: Cluster,
     pub(crate) application: Application,
     pub(crate) dice: Dice,
@@ -34,14 +40,16 @@ pub(crate) struct Drill {
     violations: usize,
 }
 
-pub(crate) fn play_all(seed: u64, episodes: &[Episode]) -> Result<()> {
+pub(crate) fn play_all(seed: u64, episodes: &[Episode], psql: Option<&Path>) -> Result<()> {
     // Loads the manual while the checkout is still visible.
     bounds::STATUS.read()?;
     let is_upgraded = episodes.iter().any(|it| it.contains(&Fault::Upgrade));
     let released = is_upgraded
         .then(|| std::env::var("KELSON_RELEASED_BINARY").context("set KELSON_RELEASED_BINARY"));
-    let cluster = Cluster::start(released.transpose()?.map(Into::into))?;
-    let application = Application::deploy(&cluster, AGENTS.start + seed as usize % AGENTS.len())?;
+    let cluster = Cluster::start(released.transpose()?.map(Into::into), psql.is_some())?;
+    let application =
+        Application::deploy(&cluster, AGENTS.start + seed as usize % AGENTS.len(), psql)
+            .inspect_err(|_| cluster.save_state("deployment"))?;
     if episodes.iter().any(|it| it.contains(&Fault::FullDisk)) {
         application.add_disk_filler(&cluster)?;
     }
@@ -49,12 +57,14 @@ pub(crate) fn play_all(seed: u64, episodes: &[Episode]) -> Result<()> {
         "seed {seed}, database on {}",
         cluster.hosts[application.database].name
     );
-    let ingresses = cluster.hosts[AGENTS]
-        .iter()
-        .map(|it| format!("{}:{INGRESS_PORT}", it.address));
+    let databases = DATABASES.iter().filter(|_| psql.is_some());
+    let databases = databases
+        .map(|it| DatabaseLog::start(it, &cluster))
+        .collect::<Result<_>>()?;
     let mut drill = Drill {
         judged: Instant::now(),
-        client: Client::start(ingresses.map(|it| it.parse().unwrap())),
+        client: Client::start(cluster.ingresses(), "write", WRITE_INTERVAL),
+        databases,
         status: StatusLog::start(cluster.cli.clone()),
         cluster,
         application,
@@ -69,7 +79,11 @@ pub(crate) fn play_all(seed: u64, episodes: &[Episode]) -> Result<()> {
             "episode {number} at {:.1}: {episode:?}",
             jiff::Timestamp::now()
         );
+        let before = drill.violations;
         let played = drill.play(episode);
+        if played.is_err() || drill.violations > before {
+            drill.cluster.save_state(&format!("episode-{number}"));
+        }
         drill.save_evidence(number)?;
         played?;
     }
@@ -91,6 +105,11 @@ pub(crate) fn play_all(seed: u64, episodes: &[Episode]) -> Result<()> {
         "{stored} of {} writes were acknowledged, and none of those is lost",
         answers.len()
     );
+    drop((drill.client, drill.status, drill.databases));
+    if let Some(store) = &drill.application.store {
+        total_loss::play(&mut drill.cluster, store)
+            .inspect_err(|_| drill.cluster.save_state("total-loss"))?;
+    }
     ensure!(
         drill.violations == 0,
         "{} violations with seed {seed}",
@@ -125,6 +144,14 @@ impl Drill {
         self.judge(&allowed)
     }
 
+    fn clients(&self) -> impl Iterator<Item = (&str, &Client)> {
+        let databases = self
+            .databases
+            .iter()
+            .map(|it| (it.database.name, &it.client));
+        databases.chain([("db", &self.client)])
+    }
+
     fn record(&mut self, outcome: Result<()>) {
         if let Err(error) = outcome {
             println!("  VIOLATION: {error:#}");
@@ -154,10 +181,13 @@ impl Drill {
             sleep(fault.lasts.saturating_sub(fault.since.elapsed()));
         }
         println!("  {:.1?}: repair", self.origin.elapsed());
-        for fault in faults {
-            if let Some(repair) = fault.repair {
+        for mut fault in faults {
+            if let Some(repair) = fault.repair.take() {
                 repair(&mut self.cluster)?;
             }
+            self.databases
+                .iter_mut()
+                .try_for_each(|it| it.allow(&fault))?;
             match fault.outage {
                 Outage::Never => {}
                 Outage::AfterFault(bound) => allowed.push(fault.since..fault.since + bound.read()?),
@@ -198,7 +228,10 @@ impl Drill {
             }
             check_settled(&self.cluster)
         })?;
-        eventually("writes succeed", || self.client.check_serving(repaired))?;
+        eventually("writes succeed", || {
+            self.clients()
+                .try_for_each(|it| it.1.check_serving(repaired))
+        })?;
         // Gives a returned zone its tasks back, for the next episode.
         cli.ok(&["rebalance"])?;
         eventually("the tasks are rebalanced", || check_settled(&self.cluster))
@@ -233,6 +266,13 @@ impl Drill {
             bounds::STATUS.read()?,
             origin,
         ));
+        let databases = self
+            .databases
+            .iter_mut()
+            .flat_map(|it| it.judge(&self.cluster, origin));
+        for outcome in Vec::from_iter(databases) {
+            self.record(outcome);
+        }
         eventually("the worker has processed every acknowledged write", || {
             verdict::check_writes(&all, &application::stored(&self.cluster, "done")?)
         })
@@ -240,25 +280,19 @@ impl Drill {
 
     fn save_evidence(&self, episode: usize) -> Result<()> {
         let mut evidence = String::new();
-        for answer in self
-            .client
-            .answers()
-            .iter()
-            .filter(|it| it.sent >= self.origin)
-        {
-            let outcome = answer.error.as_deref().unwrap_or("stored");
-            writeln!(
-                evidence,
-                "{:.1?} +{:.1?} {outcome}",
-                answer.sent - self.origin,
-                answer.received - answer.sent
-            )?;
+        for (name, client) in self.clients() {
+            for answer in client.answers().iter().filter(|it| it.sent >= self.origin) {
+                let outcome = answer.error.as_deref().unwrap_or("stored");
+                writeln!(
+                    evidence,
+                    "{:.1?} +{:.1?} {name}: {outcome}",
+                    answer.sent - self.origin,
+                    answer.received - answer.sent
+                )?;
+            }
         }
         for (at, claim) in self.status.claims().iter().filter(|it| it.0 >= self.origin) {
             writeln!(evidence, "{:.1?} status: {claim:?}", *at - self.origin)?;
-        }
-        for command in ["status", "agents", "tasks", "events"] {
-            writeln!(evidence, "{}", self.cluster.cli.run(&[command])?)?;
         }
         let file = self
             .cluster

@@ -30,10 +30,20 @@ pub(crate) enum Outage {
     UntilRepaired(Bound),
 }
 
+/// What a fault can do to the replicated databases.
+#[derive(Clone, Copy)]
+pub(crate) enum Impact {
+    Unaffected,
+    Switchover,
+    Failover,
+    Restart,
+}
+
 /// An injected fault.
 pub(crate) struct Active {
     pub(crate) since: Instant,
     pub(crate) outage: Outage,
+    pub(crate) impact: Impact,
     /// The minimum time until its repair.
     pub(crate) lasts: Duration,
     /// What must become true within a bound.
@@ -46,6 +56,7 @@ impl Active {
         Self {
             since: Instant::now(),
             outage,
+            impact: Impact::Unaffected,
             lasts: Duration::from_secs(seconds),
             expected: None,
             repair: None,
@@ -94,6 +105,40 @@ fn find_all(host: &Host, pattern: &str) -> Vec<u32> {
 
 impl Drill {
     pub(crate) fn inject(&mut self, fault: Fault) -> Result<Active> {
+        let impact = match fault {
+            Fault::Drain => Impact::Switchover,
+            Fault::PowerLoss => Impact::Restart,
+            Fault::NodeLoss
+            | Fault::ZoneLoss
+            | Fault::DatabaseNodeLoss
+            | Fault::CutFromPeers
+            | Fault::DatabaseCutFromPeers
+            | Fault::FirewallFlush
+            | Fault::FirewallDropsForwarding
+            | Fault::FirewallDropsInput
+            | Fault::PrimaryCrash
+            | Fault::FrozenPrimary => Impact::Failover,
+            Fault::WebCrash
+            | Fault::DatabaseCrash
+            | Fault::WorkerCrash
+            | Fault::FrozenProcess
+            | Fault::CutFromMembers
+            | Fault::DatabaseCutFromMembers
+            | Fault::QuorumLoss
+            | Fault::BriefQuorumLoss
+            | Fault::FullDisk
+            | Fault::RegistryDown
+            | Fault::GitDown
+            | Fault::Rollout
+            | Fault::Upgrade => Impact::Unaffected,
+        };
+        Ok(Active {
+            impact,
+            ..self.begin(fault)?
+        })
+    }
+
+    fn begin(&mut self, fault: Fault) -> Result<Active> {
         let database = self.application.database;
         let disconnected = match self.is_moving {
             true => Outage::AfterFault(bounds::MISSED_CHANGE),
@@ -111,6 +156,8 @@ impl Drill {
                 ..self.signal(WORKER, "ABRT", bounds::TASK_CRASH)?
             }),
             Fault::FrozenProcess => self.signal(WEB, "STOP", bounds::FROZEN_TASK),
+            Fault::PrimaryCrash => self.signal_primaries("KILL", 0),
+            Fault::FrozenPrimary => self.signal_primaries("STOP", 40),
             Fault::NodeLoss => {
                 let node = self.web_node(|_| true)?;
                 self.lose_node(node)
@@ -177,12 +224,13 @@ impl Drill {
                 let name = self.cluster.hosts[node].name.clone();
                 self.cluster.cli.ok(&["agents", "drain", &name])?;
                 self.drained = Some(name);
-                Ok(Active::new(Outage::Never, 0))
+                // Long enough for a switchover.
+                Ok(Active::new(Outage::Never, 15))
             }
         }
     }
 
-    /// Chooses a node without the database, if possible one with a web task.
+    /// Chooses a node without Redis, if possible one with a web task and a primary.
     fn web_node(&mut self, is_eligible: impl Fn(&Host) -> bool) -> Result<usize> {
         let hosts = &self.cluster.hosts;
         let others = AGENTS.filter(|it| *it != self.application.database);
@@ -190,12 +238,15 @@ impl Drill {
             .filter(|it| hosts[*it].is_on() && is_eligible(&hosts[*it]))
             .collect();
         self.dice.shuffle(&mut nodes);
+        let primaries = |node| self.databases.iter().filter(move |it| it.primary == node);
+        nodes.sort_by_key(|it| primaries(*it).next().is_none());
         let node = nodes
             .iter()
             .find(|it| find(&hosts[**it], WEB).is_some())
             .or(nodes.first());
         let node = *node.context("no node is eligible")?;
-        println!("    on {}", hosts[node].name);
+        let names = Vec::from_iter(primaries(node).map(|it| it.database.package));
+        println!("    on {}, with the primaries {names:?}", hosts[node].name);
         Ok(node)
     }
 
@@ -230,6 +281,33 @@ impl Drill {
                 Ok(())
             }),
         )
+    }
+
+    /// Signals all processes in their sandboxes.
+    fn signal_primaries(&self, signal: &str, seconds: u64) -> Result<Active> {
+        ensure!(
+            !self.databases.is_empty(),
+            "this fault needs a seeded drill"
+        );
+        let (active, mut signalled) = (Active::new(Outage::Never, seconds), Vec::new());
+        for log in &self.databases {
+            // A drain may have moved it.
+            let current = self
+                .drained
+                .as_ref()
+                .and_then(|_| log.database.primary(&self.cluster).ok());
+            let (node, process) = (current.unwrap_or(log.primary), log.database.process);
+            let pids = self.cluster.hosts[node].run(&format!(
+                "pids=$(pgrep -d ' ' --nslist pid --ns $(pgrep -of '{process}'))
+                kill -{signal} $pids || :; echo $pids"
+            ))?;
+            signalled.push((node, format!("kill -CONT {} || :", pids.trim())));
+        }
+        Ok(active.repaired_by(move |it| {
+            signalled
+                .iter()
+                .try_for_each(|(node, resume)| it.hosts[*node].run(resume).map(drop))
+        }))
     }
 
     fn power_off(

@@ -10,6 +10,8 @@ use anyhow::{Context as _, Result, ensure};
 use kelson_testkit::programs::Package;
 use kelson_testkit::{Look, command, wait_for};
 
+use crate::software;
+
 const PACKAGED_SETTINGS: &str = include_str!("../../tools/packaging/kelson.env");
 /// `EXT4_IOC_SHUTDOWN` without a log flush: what was not synced never reaches the disk.
 const CUT_POWER: &str = "import fcntl, os, struct, sys
@@ -27,6 +29,11 @@ fn ip(arguments: &str) -> Result<()> {
     output(command(package.file("launcher/ip")).args(arguments.split(' '))).map(drop)
 }
 
+fn format_disk(disk: &Path) -> Result<()> {
+    File::create(disk)?.set_len(2 << 30)?;
+    output(command("/sbin/mkfs.ext4").args(["-q", "-m0"]).arg(disk)).map(drop)
+}
+
 pub(crate) struct Host {
     pub(crate) name: String,
     pub(crate) zone: char,
@@ -35,6 +42,8 @@ pub(crate) struct Host {
     pub(crate) user: u32,
     /// The command line of its service.
     pub(crate) service: Vec<String>,
+    /// Whether it has the databases' software.
+    pub(crate) has_software: bool,
     number: usize,
     disk: PathBuf,
     power: Option<Child>,
@@ -43,18 +52,23 @@ pub(crate) struct Host {
 impl Host {
     pub(crate) fn new(folder: &Path, number: usize, name: String, zone: char) -> Result<Self> {
         let disk = folder.join(format!("{name}.disk"));
-        File::create(&disk)?.set_len(1 << 30)?;
-        output(command("/sbin/mkfs.ext4").args(["-q", "-m0"]).arg(&disk))?;
+        format_disk(&disk)?;
         Ok(Self {
             name,
             zone,
             address: format!("192.0.2.{}", 10 + number),
             user: 0,
             service: Vec::new(),
+            has_software: false,
             number,
             disk,
             power: None,
         })
+    }
+
+    pub(crate) fn replace_disk(&self) -> Result<()> {
+        fs::remove_file(&self.disk)?;
+        format_disk(&self.disk)
     }
 
     pub(crate) fn is_on(&self) -> bool {
@@ -124,13 +138,20 @@ impl Host {
                 format!(
                     "{}:{}",
                     iptables.file("launcher").display(),
-                    std::env::var("PATH")?
+                    if self.has_software {
+                        software::path()
+                    } else {
+                        std::env::var("PATH")?
+                    }
                 ),
+            )
+            .envs(
+                self.has_software
+                    .then_some(("KELSON_DEPENDENCY_CACHE", software::CACHE)),
             )
             .env("BINARY", self.binary())
             .env("DISK", &self.disk)
             .env("OWNER", self.user.to_string())
-            .env("ADDRESS", &self.address)
             .env("CGROUPS", self.cgroups().join(" "))
             .current_dir("/")
             .stdin(Stdio::piped())
@@ -147,7 +168,14 @@ impl Host {
         );
         ip(&format!(
             "link add {name} master lan up type veth peer eth0 address {mac} netns {pid}"
+        ))?;
+        let address = &self.address;
+        self.run(&format!(
+            "busybox ip link set lo up
+            busybox ip address add {address}/24 dev eth0
+            busybox ip link set eth0 up"
         ))
+        .map(drop)
     }
 
     /// Starts its service, the first time with these arguments.

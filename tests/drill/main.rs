@@ -3,42 +3,59 @@
 //! `schedule.rs` turns a seed into episodes, and `episode.rs` plays one with the faults of
 //! `faults.rs`. `cluster.rs`, `host.rs` and `application.rs` are what it happens to. `client.rs`
 //! and `status_log.rs` record what is seen, and `verdict.rs` compares the records with the bounds
-//! in `docs/operate/failures.md`.
+//! in `docs/operate/failures.md`. The seeded drills add `databases.rs`, which `database_log.rs`
+//! judges, and end with `total_loss.rs`.
 #![expect(clippy::unwrap_used, clippy::indexing_slicing, reason = "tests")]
 
 mod application;
 mod client;
 mod cluster;
+mod database_log;
+mod databases;
 mod episode;
 mod faults;
 mod host;
 mod prediction;
 mod schedule;
+mod software;
 mod status_log;
+mod total_loss;
 mod upgrade;
 mod verdict;
+
+use std::path::Path;
 
 use anyhow::Result;
 use kelson_testkit::containers;
 
-fn drill(seed: u64, episodes: Vec<schedule::Episode>) -> Result<()> {
+fn drill(seed: u64, episodes: Vec<schedule::Episode>, psql: Option<&Path>) -> Result<()> {
     if !containers::enter() {
         return Ok(());
     }
     let chosen = std::env::var("KELSON_DRILL").ok();
     let episodes = chosen.map_or(Ok(episodes), |it| schedule::parse(&it))?;
-    episode::play_all(seed, &episodes)
+    episode::play_all(seed, &episodes, psql)
 }
 
 fn seeded(offset: u64) -> Result<()> {
     let first = std::env::var("KELSON_DRILL_SEED").map_or(Ok(1), |it| it.parse::<u64>())?;
-    drill(first + offset, schedule::sample(first + offset))
+    if !containers::is_root() {
+        kelson_testkit::skip("the drill needs root");
+        return Ok(());
+    }
+    let holder = tempfile::tempdir()?;
+    let psql = software::install(holder.path())?;
+    drill(
+        first + offset,
+        schedule::sample(first + offset),
+        Some(&psql),
+    )
 }
 
 #[test]
 fn short_drill_keeps_serving_without_a_control_plane() -> Result<()> {
     let episodes = "BriefQuorumLoss+DatabaseCrash+NodeLoss";
-    drill(0, schedule::parse(episodes)?)
+    drill(0, schedule::parse(episodes)?, None)
 }
 
 #[test]
@@ -63,5 +80,5 @@ fn slow_drill_with_the_third_seed() -> Result<()> {
 #[ignore = "slow: cargo xtask test --suite drill"]
 fn slow_drill_through_an_upgrade_from_the_last_release() -> Result<()> {
     let episodes = "Upgrade,FirewallFlush+WebCrash,Rollout,NodeLoss+DatabaseCrash,PowerLoss";
-    drill(0, schedule::parse(episodes)?)
+    drill(0, schedule::parse(episodes)?, None)
 }

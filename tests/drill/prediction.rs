@@ -60,7 +60,10 @@ impl Prediction {
         );
         let without_copy = (!cluster.hosts[database].is_on()).then_some("db");
         ensure!(
-            names("volumes", "workload") == without_copy.as_slice(),
+            names("volumes", "workload")
+                .into_iter()
+                .find(|it| *it == "db")
+                == without_copy,
             "other volumes: {report}"
         );
         for (name, desired) in [

@@ -27,6 +27,9 @@ pub(crate) enum Fault {
     RegistryDown,
     GitDown,
     PowerLoss,
+    /// Of both replicated databases.
+    PrimaryCrash,
+    FrozenPrimary,
     // Routine operations, which must cause no error.
     Rollout,
     Drain,
@@ -61,6 +64,8 @@ const PAIRS: &[(Fault, &[Fault])] = &[
     (GitDown, &[WebCrash, DatabaseCrash]),
     (PowerLoss, &[RegistryDown, GitDown]),
     (DatabaseCutFromMembers, &[DatabaseCrash]),
+    (PrimaryCrash, &[BriefQuorumLoss]),
+    (FrozenPrimary, &[BriefQuorumLoss]),
 ];
 
 /// Leaves out a third of the faults, so any three consecutive seeds inject each fault once alone

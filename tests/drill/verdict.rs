@@ -15,12 +15,7 @@ pub(crate) fn check_outages(
     allowed: &[Range<Instant>],
     origin: Instant,
 ) -> Result<()> {
-    let is_allowed = |it: &Answer| {
-        allowed
-            .iter()
-            .any(|span| it.received >= span.start && it.sent < span.end)
-    };
-    let failed = answers.iter().filter(|it| !is_allowed(it));
+    let failed = answers.iter().filter(|it| !it.overlaps(allowed));
     let failed: Vec<_> = failed
         .filter_map(|it| Some(format!("{:.1?}: {}", it.sent - origin, it.error.as_ref()?)))
         .collect();
