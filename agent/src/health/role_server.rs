@@ -20,11 +20,19 @@ const MAX_PER_CLIENT: usize = 32;
 /// When a connection whose data is not acknowledged is closed.
 const DEAD_AFTER_MS: u32 = 10_000;
 
-/// Serves until it is dropped.
-pub(crate) async fn serve_claims(host: String, port: u16, claims: watch::Receiver<Claims>) {
+/// Serves until it is dropped. `is_taken` tells whether another process holds the port.
+pub(crate) async fn serve_claims(
+    host: String,
+    port: u16,
+    claims: watch::Receiver<Claims>,
+    is_taken: watch::Sender<bool>,
+) {
     let mut backoff = Backoff::new(Duration::from_millis(200), Duration::from_secs(60));
     loop {
-        let Err(error) = listen(&host, port, &claims).await;
+        let Err(error) = listen(&host, port, &claims, &is_taken).await;
+        if error.kind() == io::ErrorKind::AddrInUse {
+            is_taken.send_if_modified(|it| !std::mem::replace(it, true));
+        }
         tracing::warn!(%error, port, "cannot serve role checks on the last port of --port-range, so they reach proxies only through the kernel; will retry");
         sleep(backoff.next_delay()).await;
     }
@@ -34,6 +42,7 @@ async fn listen(
     host: &str,
     port: u16,
     claims: &watch::Receiver<Claims>,
+    is_taken: &watch::Sender<bool>,
 ) -> io::Result<std::convert::Infallible> {
     let listener = match TcpListener::bind((host.trim_matches(['[', ']']), port)).await {
         // Behind NAT, the agent's address is not a local one.
@@ -42,6 +51,7 @@ async fn listen(
         }
         bound => bound?,
     };
+    is_taken.send_if_modified(std::mem::take);
     let limit = getrlimit(Resource::Nofile)
         .current
         .and_then(|it| usize::try_from(it / 4).ok());

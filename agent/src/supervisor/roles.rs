@@ -18,6 +18,8 @@ use crate::health::{RoleResult, check_role, serve_claims};
 #[derive(Default)]
 pub(super) struct Roles {
     port: u16,
+    /// Whether another process holds that port, and could forge claims.
+    is_port_taken: watch::Sender<bool>,
     tasks: BTreeMap<TaskId, CheckedTask>,
     claims: watch::Sender<Claims>,
     /// It listens only while a task has a role check.
@@ -87,6 +89,7 @@ impl Supervisor {
                 self.host.clone(),
                 roles.port,
                 roles.claims.subscribe(),
+                roles.is_port_taken.clone(),
             ));
         }
         let (checked, pid) = (
@@ -103,10 +106,18 @@ impl Supervisor {
             checked
                 .check
                 .spawn(async move { check_role(&layout, task, &probe, results).await });
+            let mut port = roles.is_port_taken.subscribe();
             checked.check.spawn(async move {
-                while changes.changed().await.is_ok()
-                    && notices.send(SupervisorEvent::Role(task)).await.is_ok()
-                {}
+                loop {
+                    let changed = tokio::select! {
+                        it = changes.changed() => it,
+                        it = port.changed() => it,
+                    };
+                    if changed.is_err() || notices.send(SupervisorEvent::Role(task)).await.is_err()
+                    {
+                        break;
+                    }
+                }
             });
         }
         let latest = checked
@@ -137,7 +148,8 @@ impl Supervisor {
                 .messenger
                 .spawn(self.messages.send_latest(task, checked.message.subscribe()));
         }
-        let body = json!({"kelson.role": report});
+        let taken = roles.is_port_taken.borrow().then_some(roles.port);
+        let body = json!({"kelson.role": {"role": report.role, "epoch": report.epoch, "takenPort": taken}});
         checked
             .message
             .send_if_modified(|it| std::mem::replace(it, body) != *it);

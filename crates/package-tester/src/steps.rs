@@ -453,7 +453,9 @@ impl<'a> Run<'a> {
             let mut own = objects
                 .iter()
                 .filter(|it| it.kind == key.kind && it.name == key.name);
-            if let Some(failing) = own.find(|it| it.reason.as_deref() == Some("CrashLoop")) {
+            if let Some(failing) =
+                own.find(|it| matches!(it.reason.as_deref(), Some("CrashLoop" | "PlanFailed")))
+            {
                 bail!("{}", failing.message.as_deref().unwrap_or_default());
             }
             sleep(POLL_INTERVAL * 3).await;

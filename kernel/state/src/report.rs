@@ -34,7 +34,9 @@ use kelson_model::time::WallTime;
 use kelson_model::view::Explanation;
 
 pub use self::backups::explain_backups;
-use self::conditions::{explain_failing_checks, explain_reservations, explain_undersized_volumes};
+use self::conditions::{
+    explain_failing_checks, explain_reservations, explain_undersized_volumes, explain_unready,
+};
 use crate::command::built_in_conflict;
 use crate::lifecycle::{deletion_blocker, task_blocking_removal};
 use crate::object::{Object, references_component};
@@ -322,6 +324,14 @@ pub fn object_status(state: &State, object: &Object) -> ObjectStatus {
         // Its tasks work, so it must not block anything that waits for it to be healthy.
         let rollout = Some(object.status.rollout);
         (Health::Healthy, Some(reason), Some(message), rollout)
+    } else if let Some(it) = explain_unready(state, object) {
+        let rollout = Some(object.status.rollout);
+        (
+            object.status.health,
+            Some(it.reason),
+            Some(it.message),
+            rollout,
+        )
     } else {
         (
             object.status.health,

@@ -6,12 +6,15 @@ use kelson_model::agent::{AgentDescription, AgentState};
 use kelson_model::id::TaskId;
 use kelson_model::request::{DeclareGone, DeleteVolume, DrainAgent, Request};
 use kelson_model::roles::RoleReport;
+use kelson_model::task::TaskStatus;
 use kelson_model::volume::VOLUMES_ATTRIBUTE;
-use kelson_state::command::{Command, RecordTaskMessages, SetClusterVersion};
+use kelson_simulator::{object, status};
+use kelson_state::command::{AdvanceVolumes, Command, RecordTaskMessages, SetClusterVersion};
 use kelson_state::record::TaskMessageUpdate;
+use kelson_state::report::object_status;
 use serde_json::{Value, json};
 
-use crate::built_in::{Way, World, each_way};
+use crate::built_in::{Way, World, each_way, key};
 
 pub(crate) const DB: &str = "Stateful/db";
 /// The indexes of the templates in [`spec`].
@@ -25,12 +28,15 @@ pub(crate) fn with_disks(world: &mut World, count: u32) {
         .cluster
         .apply(Command::SetClusterVersion(SetClusterVersion { version: 4 }));
     let plain = world.cluster.state.agents.values().next().cloned().unwrap();
-    for _ in 0..count {
+    for number in 0..count {
         let mut agent = AgentDescription::clone(&plain.description);
         agent.name = format!("disk{}", world.cluster.state.index.0);
         agent
             .attributes
             .insert(VOLUMES_ATTRIBUTE.to_owned(), "bind".to_owned());
+        agent
+            .attributes
+            .insert("zone".to_owned(), format!("z{}", number / 3));
         world.cluster.attach_as(agent).unwrap();
     }
 }
@@ -109,9 +115,13 @@ fn finish(world: &mut World, (slot, template): (u32, u32), code: i32, variable: 
 }
 
 fn report(world: &mut World, slot: u32, line: &str) {
+    send_report(world, slot, &json!(RoleReport::parse(line)));
+}
+
+fn send_report(world: &mut World, slot: u32, report: &Value) {
     let (task, number) = (task(world, slot, SERVER), world.cluster.state.index.0);
     let agent = world.cluster.state.tasks.get(task).unwrap().agent();
-    let messages = vec![json!({"kelson.role": RoleReport::parse(line)}).to_string()];
+    let messages = vec![json!({"kelson.role": report}).to_string()];
     let update = TaskMessageUpdate {
         task,
         first: number + 1,
@@ -340,6 +350,11 @@ fn a_hook_or_role_check_that_cannot_work_is_rejected() {
         ("/groups/0/beforeStop", json!("server"), "the goal finish"),
         ("/groups/0/beforeStop", json!("leave"), "a separate task"),
         ("/groups/0", json!({"name": "db"}), "a group with `primary`"),
+        (
+            "/groups/0/primary",
+            json!({"catchUp": "switch"}),
+            "use `switchover`",
+        ),
         ("/tasks/0", server(), "needs a `roleCheck`"),
         (
             "/tasks/0/roleCheck",
@@ -357,4 +372,190 @@ fn a_hook_or_role_check_that_cannot_work_is_rejected() {
         let found = world.judge("Stateful", &spec).unwrap_err();
         assert!(found.contains(error), "{found}");
     }
+}
+
+#[test]
+fn a_decommission_and_an_update_exclude_each_other() {
+    each_way(1, |world| {
+        let mut spec = spec(true);
+        spec["groups"][0]["updateOrder"] = json!("primaryFirst");
+        deploy(world, &spec);
+        spec["groups"][0]["count"] = json!(2);
+        world.commit(&[(DB, &spec)]);
+        spec["tasks"][0]["run"]["command"] = json!("v2");
+        roll_out(world, &spec);
+        assert_eq!(running(world, FLUSH), []);
+        finish(world, (2, LEAVE), 1, "MEMBER");
+        for slot in [0, 1] {
+            world.says(DB, "Progressing Stopping");
+            assert_eq!(running(world, LEAVE), []);
+            assert_eq!(finish(world, (slot, FLUSH), 0, "STOP_REASON"), "update");
+        }
+        finish(world, (2, LEAVE), 0, "MEMBER");
+    });
+}
+
+#[test]
+fn the_built_in_switchover_waits_for_catch_up_unless_it_is_forced() {
+    each_way(1, |world| {
+        let mut spec = spec(false);
+        spec["tasks"][0] = server();
+        spec["groups"][0]["primary"] = json!({"catchUp": "switch"});
+        with_disks(world, 3);
+        roll_out(world, &spec);
+        let before = running(world, SERVER);
+        call(world, "promote", "db-1").unwrap();
+        assert_ne!(finish(world, (0, SWITCH), 1, "SUCCESSOR_PORT_SQL"), "");
+        assert!(call(world, "promote", "db-2").unwrap_err().contains("hook"));
+        assert_eq!(running(world, SERVER), before);
+        finish(world, (0, SWITCH), 0, "SUCCESSOR_HOST");
+        assert_eq!(subset(world, "primary"), [1]);
+
+        world.wait(5);
+        let forced = json!({"name": "db", "member": "db-0", "force": true});
+        world.call_of("stateful", "promote", forced).unwrap();
+        world.wait(5);
+        assert_eq!(subset(world, "primary"), [0]);
+
+        drain(world, 0);
+        world.go();
+        finish(world, (0, SWITCH), 0, "MEMBER");
+        assert_eq!(subset(world, "primary"), [1]);
+    });
+}
+
+#[test]
+fn a_plan_stops_when_its_retries_are_used_up() {
+    each_way(1, |world| {
+        let mut spec = spec(false);
+        spec["groups"][0]["primary"] = json!({});
+        let phase = json!({"name": "load", "group": "db", "role": "primary", "tasks": ["switch"]});
+        spec["plans"] = json!([{"name": "restore", "retries": 1, "phases": [phase]}]);
+        deploy(world, &spec);
+        let plan = json!({"name": "db", "plan": "restore"});
+        for _ in 0..2 {
+            world.call_of("stateful", "start", plan.clone()).unwrap();
+            finish(world, (0, SWITCH), 1, "MEMBER");
+            finish(world, (0, SWITCH), 1, "MEMBER");
+            world.wait(600);
+            assert_eq!(running(world, SWITCH), []);
+            world.says(DB, "Degraded PlanFailed");
+        }
+        world.call_of("stateful", "stop", plan).unwrap();
+        world.says(DB, "Healthy");
+    });
+}
+
+#[test]
+fn an_unready_member_shows_its_check_and_becomes_degraded() {
+    each_way(1, |world| {
+        deploy(world, &spec(false));
+        let id = task(world, 1, SERVER);
+        world.cluster.report(TaskStatus {
+            ready: false,
+            message: "readiness: 9 GB behind".into(),
+            ..status(id, 0, None)
+        });
+        world.go();
+        world.says(DB, "Progressing NotReady");
+        world.wait(121);
+        world.says(DB, "Degraded NotReady");
+        let state = &world.cluster.state;
+        let shown = object_status(state, state.objects.get(&key(DB)).unwrap())
+            .message
+            .unwrap();
+        assert!(shown.ends_with("db.1: readiness: 9 GB behind)"), "{shown}");
+        world.cluster.report(status(id, 0, None));
+        world.wait(2);
+        world.says(DB, "Healthy");
+    });
+}
+
+#[test]
+fn proxies_follow_the_kernel_while_another_process_holds_the_role_port() {
+    each_way(1, |world| {
+        deploy(world, &spec(false));
+        for port in [Some(31_999), None] {
+            send_report(
+                world,
+                1,
+                &json!({"role": "follower", "epoch": 0, "takenPort": port}),
+            );
+            let service = world.cluster.state.services.values().next().unwrap();
+            assert_eq!(
+                service.subsets["primary"].election.is_none(),
+                port.is_some()
+            );
+            assert_eq!(subset(world, "primary"), [0]);
+            assert_eq!(world.status(DB).contains("free port 31999"), port.is_some());
+        }
+    });
+}
+
+/// The placement of the Valkey package's servers and Sentinels.
+#[test]
+fn two_groups_that_start_together_each_spread_over_the_zones() {
+    let world = &mut World::new(Way::Warm, 1);
+    with_disks(world, 9);
+    let placement = json!({
+        "constraints": [{"attribute": "machine", "unique": true}],
+        "preferences": [{"attribute": "zone", "without": DB}],
+    });
+    let names = ["db", "arbiter"];
+    let groups = names.map(|it| json!({"name": it, "count": 3}));
+    let phases =
+        names.map(|it| json!({"name": it, "group": it, "tasks": [it], "strategy": "parallel"}));
+    let mut tasks = names.map(|it| {
+        json!({"name": it, "group": it, "run": {"command": it}, "ports": [{"name": it}],
+            "peers": [format!("{it}:{it}")], "placement": placement,
+            "volumes": [{"name": it, "size": "1Mi", "path": "data"}]})
+    });
+    tasks[1]["placement"]["strategy"] = json!("pack");
+    tasks[1]["placement"]["preferences"] =
+        json!([{"attribute": "machine", "with": DB}, placement["preferences"][0]]);
+    let plan = json!({"name": "deploy", "strategy": "parallel", "phases": phases});
+    roll_out(
+        world,
+        &json!({"groups": groups, "tasks": tasks, "plans": [plan]}),
+    );
+    let state = &world.cluster.state;
+    for template in [0, 1] {
+        let mut zones = Vec::from_iter(running(world, template).iter().map(|it| {
+            let agent = state
+                .agents
+                .get(&state.tasks.get(it.1).unwrap().agent())
+                .unwrap();
+            agent.description.attributes["zone"].clone()
+        }));
+        zones.sort();
+        assert_eq!(zones, ["z0", "z1", "z2"]);
+    }
+}
+
+#[test]
+fn after_a_restore_a_finish_task_waits_for_the_server() {
+    let (world, mut spec) = (&mut World::new(Way::Warm, 1), spec(false));
+    spec["tasks"][0] = server();
+    spec["groups"][0] = json!({"name": "db", "primary": {}});
+    with_disks(world, 1);
+    let store = json!({"url": "file:///store", "password": {"secretRef": "key"}});
+    let store = object("BackupStore", "default", "offsite", store).unwrap();
+    world.cluster.accept(vec![store], Vec::new()).unwrap();
+    roll_out(world, &spec);
+    finish(world, (0, SWITCH), 0, "MEMBER");
+
+    let volume = json!({"slot": 0, "name": "data", "store": "offsite", "backup": "0".repeat(64)});
+    let request = json!({"restore": {"object": key(DB), "from": "default", "volumes": [volume], "emptied": [], "onlyMissing": false}});
+    world.cluster.apply(Command::ChangeVolumes(
+        serde_json::from_value(request).unwrap(),
+    ));
+    let id = world.cluster.state.index;
+    for step in [AdvanceVolumes::Stop(id), AdvanceVolumes::Switch(id)] {
+        world.cluster.apply(Command::AdvanceVolumes(step));
+        world.go();
+    }
+    assert_eq!(running(world, SWITCH), []);
+    (0..2).for_each(|_| world.wait(2));
+    finish(world, (0, SWITCH), 0, "MEMBER");
+    world.says(DB, "Healthy");
 }

@@ -133,17 +133,17 @@ impl<'a> Invocation<'a> {
     }
 
     fn stop(&mut self) -> Result<String, String> {
-        let plan = self.running_plan()?;
+        let plan = self.plan()?;
         let name = &plan.name;
+        if self.ledger.run(name).failure.is_none() {
+            self.running_plan()?;
+        }
         if !plan.is_manual() {
             return Err(format!(
                 "{name} is driven by git: pause it, or change the manifest"
             ));
         }
-        self.ledger.run(name).reset_to(RunState::Stopped);
-        for member in self.ledger.members.values_mut() {
-            member.step.take_if(|step| step.plan == *name);
-        }
+        self.ledger.stop_run(name);
         Ok(format!("{name} is stopped"))
     }
 
@@ -332,6 +332,13 @@ impl<'a> Invocation<'a> {
                 "the node of {name} does not accept its tasks: if it is drained, run `kelson \
                  agents resume` first"
             ));
+        }
+        let primary = lead.primary.and_then(|it| self.ledger.members.get(&it));
+        if !self.arguments.force
+            && lead.asked != Some(slot)
+            && primary.is_some_and(|it| it.launched().any(|it| it.is_hook))
+        {
+            return Err("the primary is running a hook for another stop: try again".to_owned());
         }
         (lead.asked, lead.needs_sync) = (Some(slot), !self.arguments.force);
         Ok(format!(

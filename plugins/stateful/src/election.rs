@@ -15,9 +15,13 @@ const REPORTS: &str = "roles";
 
 /// The result of a role check, as the task's agent sends it.
 #[derive(Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
 pub(crate) struct Report {
     role: ReportedRole,
     pub(crate) epoch: u64,
+    /// The port of the agent's stream of claims, if another process holds it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    taken_port: Option<u16>,
 }
 
 #[derive(PartialEq, Eq, Serialize, Deserialize)]
@@ -98,7 +102,10 @@ impl ReconcilePass<'_, '_, '_> {
                 continue;
             };
             let is_last_known = lead.primary == Some(*slot);
-            match launched.task.and_then(|it| reports.get(&it)) {
+            let report = launched.task.and_then(|it| reports.get(&it));
+            self.taken_ports
+                .extend(report.and_then(|it| Some((*slot, it.taken_port?))));
+            match report {
                 Some(it) if it.role == ReportedRole::Primary => {
                     winner = winner.max(Some((
                         it.epoch,

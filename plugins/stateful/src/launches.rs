@@ -1,6 +1,6 @@
 //! Launches due tasks with their identity and their peers' addresses in the environment.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use kelson_sdk::Start;
 use kelson_sdk::serde_json::json;
@@ -22,6 +22,8 @@ const ROLE: &str = "ROLE";
 const EPOCH: &str = "PRIMARY_EPOCH";
 const HOST: &str = "PRIMARY_HOST";
 const PRIMARY: &str = "PRIMARY_MEMBER";
+const SUCCESSOR_HOST: &str = "SUCCESSOR_HOST";
+const SUCCESSOR_PORT: &str = "SUCCESSOR_PORT";
 const FORCE: &str = "FORCE";
 const STOP_REASON: &str = "STOP_REASON";
 
@@ -69,7 +71,11 @@ pub(crate) fn names(spec: &Stateful, task: &TaskType) -> Vec<String> {
     if group.is_some_and(|group| group.primary.is_some()) && has_fixed_role(spec, task) {
         names.extend([ROLE, EPOCH, HOST].map(str::to_owned));
         let ports = (spec.server(&task.group).into_iter()).flat_map(|it| &it.listed.ports);
-        names.extend(ports.map(|port| variable("PRIMARY_PORT", port)));
+        names.extend(ports.clone().map(|port| variable("PRIMARY_PORT", port)));
+        if group.and_then(|it| it.catch_up()) == Some(&task.name) {
+            names.push(SUCCESSOR_HOST.to_owned());
+            names.extend(ports.map(|port| variable(SUCCESSOR_PORT, port)));
+        }
     }
     let mut plans = plans::all(spec);
     plans.retain(|plan| task.goal != Goal::Running && plan.includes(task));
@@ -124,7 +130,7 @@ impl ReconcilePass<'_, '_, '_> {
             let (slot, agent) = (due.slot, due.agent);
             starts.or_default().push(Start { slot, agent });
         }
-        let mut started = BTreeSet::new();
+        let mut serial = Vec::new();
         for ((generation, group, name), mut starts) in batches {
             let spec = older
                 .get(&generation)
@@ -142,16 +148,19 @@ impl ReconcilePass<'_, '_, '_> {
                 starts.retain(|it| self.ledger.role(self.spec, it.slot) == Some(Role::Primary));
             }
             let version = (generation, spec);
-            if !needs_own_ports(task) {
+            if needs_own_ports(task) {
+                serial.extend(starts.into_iter().map(|it| (it, version, task, place)));
+            } else {
                 self.start(version, task, place, &starts);
-                continue;
             }
-            // Ports are known only after a launch. With one launch per turn, the later of any two
-            // members has the other's address, so a group that restarts as a whole can reconnect.
-            for start in starts.chunks(1) {
-                if !started.contains(&(group, name)) && self.start(version, task, place, start) {
-                    started.insert((group, name));
-                }
+        }
+        // Ports are known only after a launch. With one launch per turn, the later of any two
+        // members has the other's address, so a group that restarts as a whole can reconnect.
+        // That spans groups, so that each placement's preferences see all earlier ones.
+        serial.sort_by_key(|it| it.0.slot);
+        for (start, version, task, place) in serial {
+            if self.start(version, task, place, &[start]) {
+                break;
             }
         }
     }
@@ -242,14 +251,24 @@ impl ReconcilePass<'_, '_, '_> {
             // keeps the old one.
             let epoch = format!("{}.{}", self.work.row.id, lead.epoch);
             all.insert(EPOCH.to_owned(), epoch);
-            let server = self.ledger.primary_server(self.spec, &task.group);
-            let endpoints = server.map_or(&[][..], |it| &it.seen.endpoints);
-            let host = endpoints.first().map(|it| it.address.clone());
-            all.insert(HOST.to_owned(), host.unwrap_or_default());
-            for port in (self.spec.server(&task.group).iter()).flat_map(|it| &it.listed.ports) {
-                let number = endpoints.iter().find(|it| it.name == *port);
-                let number = number.map(|it| it.port.to_string()).unwrap_or_default();
-                all.insert(variable("PRIMARY_PORT", port), number);
+            let mut add = |name: &str, prefix: &str, server: Option<&Launched>| {
+                let endpoints = server.map_or(&[][..], |it| &it.seen.endpoints);
+                let host = endpoints.first().map(|it| it.address.clone());
+                all.insert(name.to_owned(), host.unwrap_or_default());
+                for port in (self.spec.server(&task.group).iter()).flat_map(|it| &it.listed.ports) {
+                    let number = endpoints.iter().find(|it| it.name == *port);
+                    let number = number.map(|it| it.port.to_string()).unwrap_or_default();
+                    all.insert(variable(prefix, port), number);
+                }
+            };
+            add(
+                HOST,
+                "PRIMARY_PORT",
+                self.ledger.primary_server(self.spec, &task.group),
+            );
+            if self.spec.group(&task.group).and_then(|it| it.catch_up()) == Some(&task.name) {
+                let successor = lead.asked.and_then(|it| self.ledger.server(self.spec, it));
+                add(SUCCESSOR_HOST, SUCCESSOR_PORT, successor);
             }
         }
         all

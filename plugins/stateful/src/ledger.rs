@@ -73,6 +73,9 @@ pub(crate) struct Member {
     /// ready.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) behind_since: Option<u64>,
+    /// The cluster time since which it has had an unready task and no step.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) unready_since: Option<u64>,
     /// Why its stage's plan finished without it. It waits for that plan's next run.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) left_out: Option<LeftOut>,
@@ -202,6 +205,8 @@ pub(crate) struct ObservedTask {
     /// `minHealthyTime`.
     pub(crate) is_working: bool,
     pub(crate) is_stable: bool,
+    /// Running on a reachable agent, without passing its checks.
+    pub(crate) is_unready: bool,
     pub(crate) is_unreachable: bool,
     /// Whether fencing has stopped it on its unreachable node.
     pub(crate) is_fenced: bool,
@@ -268,6 +273,9 @@ pub(crate) struct Run {
     /// The members that a user has skipped.
     pub(crate) skipped: BTreeSet<u32>,
     pub(crate) phases: BTreeMap<String, Progress>,
+    /// Why it has stopped by itself.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) failure: Option<String>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
@@ -385,6 +393,14 @@ impl Member {
             && kept.all(TaskRecord::is_stable)
     }
 
+    /// A long-running task that runs but is not ready.
+    pub(crate) fn unready_task(&self) -> Option<&String> {
+        self.tasks.iter().find_map(|(name, record)| {
+            let launched = record.wanted.and(record.launched.as_ref())?;
+            (launched.seen.is_unready && launched.ending.is_none()).then_some(name)
+        })
+    }
+
     pub(crate) fn is_in(&self, plan: &Plan, phase: &Phase) -> bool {
         let step = self.step.as_ref();
         step.is_some_and(|step| step.plan == plan.name && step.phase == phase.name)
@@ -464,6 +480,14 @@ impl Ledger {
 
     pub(crate) fn run(&mut self, plan: &str) -> &mut Run {
         self.runs.entry(plan.to_owned()).or_default()
+    }
+
+    /// Ends the run of a manual plan, with its steps.
+    pub(crate) fn stop_run(&mut self, plan: &str) {
+        self.run(plan).reset_to(RunState::Stopped);
+        for member in self.members.values_mut() {
+            member.step.take_if(|step| step.plan == plan);
+        }
     }
 
     /// The role of a member; none in a group without a primary.

@@ -119,6 +119,18 @@ impl ReconcilePass<'_, '_, '_> {
         }
     }
 
+    /// Times unready members for the status. A step may take any time.
+    pub(crate) fn track_unready_members(&mut self) {
+        for (slot, member) in &mut self.ledger.members {
+            if member.step.is_none() && self.spec.wants(*slot) && member.unready_task().is_some() {
+                let since = *member.unready_since.get_or_insert(self.work.turn.now);
+                self.work.has_passed(self.spec.ready_within(*slot), since);
+            } else {
+                member.unready_since = None;
+            }
+        }
+    }
+
     fn read_volume_nodes(&mut self) {
         let (read, workload) = (self.work.turn.read, self.work.row.id);
         for group in &self.spec.groups {
@@ -150,6 +162,7 @@ fn observe_task(
         is_staging: row.state == TaskState::Staging,
         is_working,
         is_stable: is_working && work.has_proved(row, min_healthy_time),
+        is_unready: is_reachable && row.is_live() && row.state == TaskState::Running && !is_working,
         is_unreachable: !is_reachable,
         is_fenced: fence_has_elapsed(launched, row, work),
         has_to_move: cluster.has_to_go(row) && !launched.is_hook,

@@ -1,4 +1,4 @@
-//! Runs a group's hooks before a member's server stops: `switchover`, `decommission`, `beforeStop`.
+//! Runs a group's hooks before a member's server stops.
 //!
 //! *Guarantees*: the server keeps running until they have succeeded. *Caveats*: the kernel's own
 //! stops, such as the one at a drain's deadline, do not wait for them.
@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::launches::DueTask;
 use crate::ledger::{Hold, StopCause};
-use crate::plans::Role;
+use crate::plans::{Role, UPDATE};
 use crate::reconcile::ReconcilePass;
 use crate::spec::{Group, TaskType};
 
@@ -94,6 +94,27 @@ impl<'l> ReconcilePass<'l, '_, '_> {
             .filter(|it| group.count > 0 && has_joined && !member.hooks_done.contains(*it))
     }
 
+    /// The member whose `decommission` task is running. An update can start between two attempts,
+    /// because it may be the fix.
+    pub(crate) fn decommissioning(&self) -> Option<u32> {
+        let slot = self.leaving()?;
+        let record = self
+            .ledger
+            .members
+            .get(&slot)?
+            .tasks
+            .get(self.pending_decommission(slot)?)?;
+        record.launched.as_ref().map(|_| slot)
+    }
+
+    /// A member in a step of `update`, unless it may need the capacity of a leaving one.
+    fn updating(&self) -> Option<u32> {
+        self.ledger.members.iter().find_map(|(slot, member)| {
+            (member.step.as_ref()?.plan == UPDATE && !self.unplaceable.contains(slot))
+                .then_some(*slot)
+        })
+    }
+
     /// Advances the hooks of a member's next stop. Returns whether its tasks may stop now.
     pub(crate) fn prepare_stop(&mut self, group: &'l Group, slot: u32, is_held_back: bool) -> bool {
         let reason = group
@@ -133,7 +154,14 @@ impl<'l> ReconcilePass<'l, '_, '_> {
             group.switchover().filter(is_due),
             group.before_stop.as_ref().filter(is_due),
         );
-        if let Some(lead) = self.ledger.leads.get(&group.name) {
+        let lead = self.ledger.leads.get(&group.name);
+        let needs_sync = reason == StopReason::Promote && lead.is_some_and(|it| it.needs_sync);
+        let catch_up = group.catch_up().filter(is_due).filter(|_| needs_sync);
+        // Its result does not hold for a later promotion.
+        member
+            .hooks_done
+            .retain(|it| needs_sync || Some(it) != group.catch_up());
+        if let Some(lead) = lead {
             let is_primary = lead.primary == Some(slot);
             let keeps_role = reason == StopReason::Update && self.updates_primary_first(group);
             // Its volume may be the only one with all data.
@@ -156,7 +184,9 @@ impl<'l> ReconcilePass<'l, '_, '_> {
         let decommission = self
             .pending_decommission(slot)
             .filter(|_| reason == StopReason::ScaleDown);
-        let next = decommission.or(before_stop.filter(|_| !self.awaits_first_election(group)));
+        let next = decommission
+            .or(before_stop.filter(|_| !self.awaits_first_election(group)))
+            .or(catch_up);
         if let Some((task, member)) = next.zip(self.ledger.members.get_mut(&slot)) {
             member.tasks.entry(task.clone()).or_default();
             member.hook = Some(Hook::new(task, Some(reason)));
@@ -185,6 +215,13 @@ impl<'l> ReconcilePass<'l, '_, '_> {
                 failed.at,
             )
         {
+            return None;
+        }
+        if group.decommission.as_ref() == Some(&task.name)
+            && let Some(other) = self.updating()
+        {
+            self.waits
+                .insert(slot, format!("the update of {}", self.spec.member(other)));
             return None;
         }
         let (read, workload) = (self.work.turn.read, self.work.row.id);

@@ -26,6 +26,10 @@ pub(crate) struct Plan {
     #[serde(default)]
     #[schemars(length(max = 8))]
     pub(crate) parameters: Vec<Parameter>,
+    /// How often a manual plan retries a failed finish or once task before it stops. Unlimited by
+    /// default.
+    #[schemars(range(max = 100))]
+    pub(crate) retries: Option<u32>,
     /// The plan's phases, each with one step per member.
     #[schemars(length(min = 1, max = 16))]
     pub(crate) phases: Vec<Phase>,

@@ -94,10 +94,14 @@ fn plan(ledger: &Ledger, spec: &Stateful, plan: &Plan) -> Value {
             "steps": steps.collect::<Vec<Value>>(),
         })
     };
-    json!({
+    let mut item = json!({
         "name": plan.name,
         "state": run.state,
         "paused": run.is_paused,
         "phases": plan.phases.iter().map(phase).collect::<Vec<Value>>(),
-    })
+    });
+    if let Some((item, failure)) = item.as_object_mut().zip(run.failure.clone()) {
+        item.insert("failure".to_owned(), failure.into());
+    }
+    item
 }

@@ -46,6 +46,8 @@ pub(crate) struct ReconcilePass<'l, 'a, 'b> {
     pub(crate) successors: BTreeMap<Vec<u32>, Successors>,
     /// The members that keep a task because its successor cannot be placed.
     pub(crate) unplaceable: BTreeSet<u32>,
+    /// The members on whose nodes another process holds the port for role checks.
+    pub(crate) taken_ports: BTreeMap<u32, u16>,
 }
 
 pub(crate) fn run(newest: &Stateful, work: &mut Work<'_, '_>) -> Result<(), String> {
@@ -79,6 +81,7 @@ pub(crate) fn run(newest: &Stateful, work: &mut Work<'_, '_>) -> Result<(), Stri
         urgent: BTreeSet::new(),
         successors: BTreeMap::new(),
         unplaceable: BTreeSet::new(),
+        taken_ports: BTreeMap::new(),
     };
     let is_new = is_changed && refusal.is_none();
     if is_new {
@@ -104,6 +107,7 @@ pub(crate) fn run(newest: &Stateful, work: &mut Work<'_, '_>) -> Result<(), Stri
     let mut due = pass.reconcile_tasks();
     pass.choose_nodes(&mut due);
     pass.launch(&due);
+    pass.track_unready_members();
     let status = pass.status(refusal);
     pass.work.say(status);
     pass.publish_subsets();

@@ -72,9 +72,9 @@ impl ReconcilePass<'_, '_, '_> {
                 record.failed = None;
                 match task.goal {
                     Goal::Once => record.reached = Some(task.listed.content),
-                    // Its effect, such as a new password, may be younger than the backup.
-                    Goal::Finish => record.reached = None,
-                    Goal::Running => {}
+                    // The effect of a `finish` task, such as a new password, may be younger than
+                    // the backup. It must wait until the server has loaded the data.
+                    Goal::Finish | Goal::Running => record.reached = None,
                 }
             }
         }

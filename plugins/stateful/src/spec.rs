@@ -103,12 +103,17 @@ impl Group {
         self.primary.as_ref()?.switchover.as_ref()
     }
 
+    pub(crate) fn catch_up(&self) -> Option<&String> {
+        self.primary.as_ref()?.catch_up.as_ref()
+    }
+
     /// The tasks that run before planned stops, outside any plan.
     pub(crate) fn hooks(&self) -> impl Iterator<Item = &String> {
         self.before_stop
             .iter()
             .chain(&self.decommission)
             .chain(self.switchover())
+            .chain(self.catch_up())
     }
 }
 
@@ -129,6 +134,9 @@ pub(crate) struct Primary {
     /// With a roleCheck, a finish task that makes its member the primary. It runs for promote, and
     /// before a planned stop of the primary.
     pub(crate) switchover: Option<String>,
+    /// Without a roleCheck, a finish task that must succeed before a ready primary stops for a
+    /// promotion. It pauses writes until the successor has them all.
+    pub(crate) catch_up: Option<String>,
 }
 
 #[derive(Deserialize, JsonSchema)]
@@ -246,6 +254,12 @@ impl Stateful {
     pub(crate) fn wants(&self, slot: u32) -> bool {
         let group = self.group_of(slot);
         group.is_some_and(|group| slot % SLOTS_PER_GROUP < group.count)
+    }
+
+    /// How long a member may run without being ready.
+    pub(crate) fn ready_within(&self, slot: u32) -> Span {
+        let rules = self.group_of(slot).and_then(|it| it.primary.as_ref());
+        rules.map_or_else(two_minutes, |it| it.ready_within)
     }
 
     /// The name of a slot's member, such as `data-2`.

@@ -27,6 +27,11 @@ impl ReconcilePass<'_, '_, '_> {
                 self.election_finding()
                     .filter(|it| it.0 == Health::Degraded)
             })
+            .or_else(|| {
+                self.member_finding(Self::member_not_ready)
+                    .filter(|it| it.0 == Health::Degraded)
+            })
+            .or_else(|| self.plans.iter().find_map(|plan| self.plan_failure(plan)))
             .or_else(|| self.member_finding(Self::member_hook))
             .or_else(|| self.plans.iter().find_map(|plan| self.plan_finding(plan)))
             .or_else(|| self.member_finding(Self::member_unready))
@@ -41,6 +46,12 @@ impl ReconcilePass<'_, '_, '_> {
         }
         if let Some(group) = self.without_successor.first() {
             message = format!("{message}; no follower of {group} is in sync to take over");
+        }
+        if let Some((slot, port)) = self.taken_ports.first_key_value() {
+            message = format!(
+                "{message}; a failover needs the control plane until you free port {port} on the node of {}",
+                self.spec.member(*slot)
+            );
         }
         Status {
             generation: self.work.row.generation,
@@ -189,6 +200,29 @@ impl ReconcilePass<'_, '_, '_> {
         })
     }
 
+    fn plan_failure(&self, plan: &Plan) -> Option<Finding> {
+        let name = &plan.name;
+        let failure = self.ledger.runs.get(name)?.failure.as_ref()?;
+        let what =
+            format!("{name} has failed in {failure}; start it again, or run stop to dismiss this");
+        Some((Health::Degraded, "PlanFailed", what))
+    }
+
+    /// A member whose task runs but is not ready. The kernel appends the check's output.
+    fn member_not_ready(&self, slot: u32, member: &Member) -> Option<Finding> {
+        let (since, task) = member.unready_since.zip(member.unready_task())?;
+        let limit = self.spec.ready_within(slot);
+        let (health, what) = match self.work.turn.now < since.saturating_add(limit.0) {
+            true => (Health::Progressing, "is not ready".to_owned()),
+            false => (Health::Degraded, format!("has not been ready for {limit}")),
+        };
+        Some((
+            health,
+            "NotReady",
+            format!("is running, but its {task} {what}"),
+        ))
+    }
+
     /// The progress of a running plan.
     fn plan_finding(&self, plan: &Plan) -> Option<Finding> {
         let run = self.ledger.runs.get(&plan.name);
@@ -246,7 +280,8 @@ impl ReconcilePass<'_, '_, '_> {
             return Some((health, "LeftOut", what));
         }
         let what = || format!("is restarting{}", self.wait(slot));
-        (!member.is_up()).then(|| (Health::Progressing, "Starting", what()))
+        self.member_not_ready(slot, member)
+            .or_else(|| (!member.is_up()).then(|| (Health::Progressing, "Starting", what())))
     }
 
     fn wait(&self, slot: u32) -> String {

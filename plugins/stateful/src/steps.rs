@@ -13,15 +13,35 @@ enum Blocker {
     Start,
     /// The member in this slot is down.
     MemberDown(u32),
+    /// The member in this slot is handing its data over.
+    Decommission(u32),
 }
 
 impl ReconcilePass<'_, '_, '_> {
     pub(crate) fn reconcile_plans(&mut self) {
         for plan in self.plans {
-            if self.ledger.run(&plan.name).is_in_progress() {
+            if let Some(failure) = self.exhausted_task(plan) {
+                self.ledger.stop_run(&plan.name);
+                self.ledger.run(&plan.name).failure = Some(failure);
+            } else if self.ledger.run(&plan.name).is_in_progress() {
                 self.reconcile_plan(plan);
             }
         }
+    }
+
+    /// Describes a task that has failed more often than its plan's `retries` allow.
+    fn exhausted_task(&self, plan: &Plan) -> Option<String> {
+        let retries = plan.retries?;
+        self.ledger.members.iter().find_map(|(slot, member)| {
+            let step = member.step.as_ref().filter(|it| it.plan == plan.name)?;
+            let (task, record) = member.tasks.get_key_value(step.awaited.as_ref()?)?;
+            let failed = record.failed.as_ref().filter(|it| it.times > retries)?;
+            Some(format!(
+                "task {task} of {}: {}",
+                self.spec.member(*slot),
+                failed.how
+            ))
+        })
     }
 
     fn reconcile_plan(&mut self, plan: &Plan) {
@@ -178,6 +198,12 @@ impl ReconcilePass<'_, '_, '_> {
         if member.hold.is_some() || plan.is_manual() && member.stage != Stage::Deployed {
             return Some(Blocker::Start);
         }
+        if plan.name == UPDATE
+            && member.is_up()
+            && let Some(other) = self.decommissioning()
+        {
+            return Some(Blocker::Decommission(other));
+        }
         if plan.name != UPDATE || phase.strategy == Strategy::Parallel || !member.is_up() {
             return None;
         }
@@ -202,6 +228,7 @@ impl ReconcilePass<'_, '_, '_> {
         let blocker = match blocker {
             Blocker::Step(plan) => format!("its step of {plan}"),
             Blocker::Start => "its start".to_owned(),
+            Blocker::Decommission(other) => format!("{} to leave", self.spec.member(other)),
             Blocker::MemberDown(other) => {
                 let is_broken = |it: &Member| it.tasks.values().any(TaskRecord::is_broken);
                 if self.ledger.members.get(&other).is_some_and(is_broken) {
@@ -228,6 +255,10 @@ impl ReconcilePass<'_, '_, '_> {
         {
             let record = member.tasks.entry(task.name.clone()).or_default();
             let content = task.listed.content;
+            if plan.retries.is_some() && task.goal != Goal::Running && step.awaited.is_none() {
+                // Failures of an earlier run do not count.
+                record.failed = None;
+            }
             let is_outdated = |wanted: Version| renews && wanted.content != content;
             if task.goal == Goal::Running && record.wanted.is_none_or(is_outdated) {
                 record.reached = None;

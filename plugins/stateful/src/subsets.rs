@@ -61,7 +61,10 @@ impl ReconcilePass<'_, '_, '_> {
         }
         for group in groups().filter(|it| it.primary.is_some()) {
             let lead = self.ledger.leads.get(&group.name);
+            // Proxies cannot tell an agent's claims from those of another process on its port.
+            let is_trusted = members(group).all(|it| !self.taken_ports.contains_key(&it));
             let mut add_role = |role: &str, slots: Vec<u32>, election: Option<Election>| {
+                let election = election.filter(|_| is_trusted);
                 add(
                     format!("{}-{role}", group.name),
                     slots.clone(),

@@ -23,8 +23,9 @@ impl ReconcilePass<'_, '_, '_> {
                 continue;
             };
             let is_pinned = self.volume_nodes.contains_key(&slot) || member.launched().count() > 1;
-            // A superseded version is never worth a restart.
+            // A superseded version is never worth a restart, and a hook distorts the estimate.
             if wanted.content != task.listed.content
+                || member.launched().any(|it| it.is_hook)
                 || !self.may_stop(slot, launched.task, vec![template], is_pinned)
             {
                 held.push(task.name.clone());

@@ -105,7 +105,9 @@ impl<'l> ReconcilePass<'l, '_, '_> {
         let step = member.step.as_ref();
         let current = step.and_then(|step| step.task(spec, self.plans));
         let lends_volumes = current.is_some_and(TaskType::borrows_volumes);
-        let is_node_unavailable = self.volume_nodes.get(&slot) == Some(&None);
+        // The kernel would take a hook, as the slot's newest task, for the one to be replaced.
+        let is_node_unavailable =
+            self.volume_nodes.get(&slot) == Some(&None) && !member.launched().any(|it| it.is_hook);
         member.tasks.retain(|name, record| {
             let Some(task) = spec.task(&group.name, name) else {
                 let launched = record.launched.as_mut();

@@ -94,7 +94,14 @@ fn check_group(spec: &Stateful, group: &Group) -> Vec<Problem> {
             "needs a `roleCheck` on the group's server",
         ));
     }
+    if group.catch_up().is_some() && spec.is_self_electing(&group.name) {
+        errors.push(Problem::new(
+            field!(primary.catchUp),
+            "does not apply with a `roleCheck`: use `switchover`",
+        ));
+    }
     for (at, name) in [
+        (field!(primary.catchUp), group.catch_up()),
         (field!(primary.switchover), group.switchover()),
         (field!(beforeStop), group.before_stop.as_ref()),
         (field!(decommission), group.decommission.as_ref()),
@@ -259,6 +266,12 @@ fn check_peers(spec: &Stateful, peers: &str) -> Option<String> {
 
 fn check_plan(spec: &Stateful, plan: &Plan) -> Vec<Problem> {
     let mut errors = Vec::new();
+    if plan.retries.is_some() && !plan.is_manual() {
+        errors.push(Problem::new(
+            field!(retries),
+            "applies only to a manually started plan",
+        ));
+    }
     for (place, parameter) in plan.parameters.iter().enumerate() {
         let at = field!(parameters[place].name);
         if !plan.is_manual() {

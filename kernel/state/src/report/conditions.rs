@@ -187,3 +187,19 @@ pub(super) fn explain_failing_checks(state: &State, object: &Object) -> Option<E
         format!("{} is failing a check ({})", task.name(), task.message()),
     ))
 }
+
+/// Adds the output of a failing check, which schedulers cannot read, to the status `NotReady`.
+pub(super) fn explain_unready(state: &State, object: &Object) -> Option<Explanation> {
+    let workload = object
+        .workload
+        .filter(|_| object.status.reason == "NotReady")?;
+    let mut tasks = state.live_tasks_of(workload);
+    let task = tasks.find(|it| !it.is_ready() && !it.message().is_empty())?;
+    let message = format!(
+        "{} ({}: {})",
+        object.status.message,
+        task.name(),
+        task.message()
+    );
+    Some(line("NotReady", message))
+}
