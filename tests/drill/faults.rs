@@ -230,7 +230,7 @@ impl Drill {
         }
     }
 
-    /// Chooses a node without Redis, if possible one with a web task and a primary.
+    /// Chooses a node without Redis, if possible one with a primary, or else with a web task.
     fn web_node(&mut self, is_eligible: impl Fn(&Host) -> bool) -> Result<usize> {
         let hosts = &self.cluster.hosts;
         let others = AGENTS.filter(|it| *it != self.application.database);
@@ -239,12 +239,13 @@ impl Drill {
             .collect();
         self.dice.shuffle(&mut nodes);
         let primaries = |node| self.databases.iter().filter(move |it| it.primary == node);
-        nodes.sort_by_key(|it| primaries(*it).next().is_none());
-        let node = nodes
-            .iter()
-            .find(|it| find(&hosts[**it], WEB).is_some())
-            .or(nodes.first());
-        let node = *node.context("no node is eligible")?;
+        nodes.sort_by_cached_key(|it| {
+            (
+                primaries(*it).next().is_none(),
+                find(&hosts[*it], WEB).is_none(),
+            )
+        });
+        let node = *nodes.first().context("no node is eligible")?;
         let names = Vec::from_iter(primaries(node).map(|it| it.database.package));
         println!("    on {}, with the primaries {names:?}", hosts[node].name);
         Ok(node)
