@@ -27,7 +27,7 @@ spec:
       type: string
       profiles: [production]
       pattern: ".+"
-      description: "The agent attribute to spread servers and Sentinels over, such as `zone`."
+      description: "The agent attribute to spread servers and Sentinels over, where possible."
   secrets:
     password: {generate: password, description: Password of the default user.}
     internal: {generate: password, description: "Password of the user `kelson`, for replication and Sentinel."}

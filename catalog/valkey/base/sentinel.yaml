@@ -45,8 +45,11 @@ spec:
       health: &alive {command: {command: bash, args: [sentinel.sh, alive]}, timeout: 10s, failures: 6, grace: 5m}
       roleCheck: {command: bash, args: [sentinel.sh, role], interval: 250ms, timeout: 8s}
       stop: {grace: 30s, drain: 0s, preStop: {command: bash, args: [sentinel.sh, hand-over]}}
-      placement: &apart
-        constraints: [{attribute: machine, unique: true}, {attribute: "$(vars.spreadBy)", groupBy: 1}]
+      # Launches one member at a time, so that the preferences see the others.
+      peers: ["valkey:valkey"]
+      placement:
+        constraints: &apart [{attribute: machine, unique: true}]
+        preferences: [&spread {attribute: "$(vars.spreadBy)", without: "Stateful/$(vars.name)"}]
     - {name: backup, group: valkey, goal: finish, run: {<<: *run, args: [sentinel.sh, backup]}}
     - name: restore
       group: valkey
@@ -68,7 +71,12 @@ spec:
       readiness: {command: {command: bash, args: [sentinel.sh, sentinel-ready]}, interval: 5s, timeout: 5s}
       health: *alive
       stop: {drain: 0s}
-      placement: *apart
+      peers: ["sentinel:sentinel"]
+      # `without` counts the servers too, so the Sentinels spread by following them.
+      placement:
+        strategy: pack
+        constraints: *apart
+        preferences: [{attribute: machine, with: "Stateful/$(vars.name)"}, *spread]
     - name: passwords
       group: sentinel
       goal: finish
@@ -92,6 +100,7 @@ spec:
       phases:
         - {name: backup, group: valkey, role: primary, tasks: [backup]}
     - name: restore
+      retries: 0
       parameters: [{name: FILE}]
       phases:
         - {name: restore, group: valkey, role: primary, tasks: [restore]}

@@ -17,7 +17,7 @@ spec:
   groups:
     - name: valkey
       count: $(vars.replicas)
-      primary: {failOverAfter: $(vars.failOverAfter)}
+      primary: {failOverAfter: $(vars.failOverAfter), catchUp: catch-up}
   minHealthyTime: 1s
   tasks:
     - name: server
@@ -47,6 +47,11 @@ spec:
       run: {<<: *run, args: [valkey.sh, restore]}
       resources: {memory: $(vars.memory)}
       ports: [{name: restore}]
+    - name: catch-up
+      group: valkey
+      goal: finish
+      run: {<<: *run, args: [valkey.sh, catch-up]}
+      resources: {cpus: 0.05, memory: 64Mi}
   plans:
     - name: recover
       phases:
@@ -57,6 +62,7 @@ spec:
       phases:
         - {name: backup, group: valkey, role: primary, tasks: [backup]}
     - name: restore
+      retries: 0
       parameters: [{name: FILE}]
       phases:
         - {name: restore, group: valkey, role: primary, tasks: [restore]}

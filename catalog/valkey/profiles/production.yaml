@@ -16,4 +16,4 @@ spec:
     config: ""
     backupStore: ""
     backupSchedule: "@hourly"
-    spreadBy: machine
+    spreadBy: zone

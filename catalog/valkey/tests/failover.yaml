@@ -5,7 +5,7 @@ spec:
   profile: production
   agents: 3
   namespace: shop/eu
-  set: {version: "9.0.3", spreadBy: zone}
+  set: {version: "9.0.3"}
   client: client.yaml
   steps:
     - check: [write, first]

@@ -9,8 +9,16 @@ spec:
   steps:
     - check: [write, first]
     - upgrade: {maxMemory: 500Mi}
+    - start: [count]
+    - shell: &promote >-
+        kelson framework call stateful promote "{\"name\": \"$KELSON_PACKAGE_NAME\", \"member\": \"valkey-1\"}"
+    - wait: {}
+    - check: [stop]
+    - finish: {}
     - check: [write, second]
     - replace: {workload: "Stateful/$(vars.name)", subset: primary}
+    - wait: {}
+    - shell: *promote
     - wait: {}
     - profile: production
     - check: [primary, valkey-1]
