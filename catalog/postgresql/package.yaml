@@ -26,6 +26,7 @@ spec:
     requireTls: {type: boolean, description: Rejects connections without TLS.}
     backupStore: {type: string, description: BackupStore for dumps of all roles and databases. Empty disables them.}
     backupSchedule: {type: string, description: "When to dump, as a cron expression in UTC."}
+    lenientRestore: {type: boolean, description: "Loads a restored dump with `public` on the search path, and skips statements that fail."}
     etcd:
       type: string
       profiles: [production]

@@ -22,6 +22,7 @@ x-patroni: &patroni
     <<: *env
     MEMORY: "$(vars.memory)"
     REPLICAS: "$(vars.replicas)"
+    LENIENT_RESTORE: "$(vars.lenientRestore)"
     REQUIRE_TLS: "$(vars.requireTls)"
     FAIL_OVER_AFTER: "$(vars.failOverAfter)"
     ETCD: "$(vars.etcd)"
@@ -138,5 +139,6 @@ spec:
       parameters: &parameters [{name: FILE}, {name: DATABASE, default: postgres}]
       phases: [{name: backup, group: postgresql, role: primary, tasks: [backup]}]
     - name: restore
+      retries: 0
       parameters: *parameters
       phases: [{name: restore, group: postgresql, role: primary, tasks: [restore]}]

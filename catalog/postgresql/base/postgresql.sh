@@ -109,7 +109,14 @@ END
 load_dump() {
     tail -n 8 data/dump.sql | grep -q '^-- PostgreSQL database cluster dump complete' ||
         fail "dump.sql is incomplete: restore another backup"
-    LC_ALL=C sed '0,/^CREATE ROLE kelson;$/{//d}' data/dump.sql | on_primary -o /dev/null
+    local edits='0,/^CREATE ROLE kelson;$/{//d}' stops=1
+    if [[ $LENIENT_RESTORE == true ]]; then
+        edits+="; /^SELECT pg_catalog.set_config('search_path', '', false);$/s/''/'public'/" stops=0
+        mkdir -p data/dumps
+        ln -f data/dump.sql data/dumps/restored.sql
+    fi
+    LC_ALL=C sed "$edits" data/dump.sql | on_primary -v "ON_ERROR_STOP=$stops" -o /dev/null ||
+        fail "the dump does not load: see the error above, and the option lenientRestore"
     set_internal_password
     analyze
 }
@@ -215,7 +222,7 @@ write_dump() {
 }
 
 read_dump() {
-    [[ -f $FILE ]] || fail "there is no file $FILE: stop the plan"
+    [[ -f $FILE ]] || fail "there is no file $FILE"
     on_primary -v "name=$DATABASE" <<<"select format('create database %I', :'name')
         where not exists (select from pg_database where datname = :'name') \gexec"
     pg_restore --clean --if-exists --single-transaction --dbname="$DATABASE" "$FILE"

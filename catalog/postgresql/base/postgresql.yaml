@@ -8,6 +8,7 @@ x-run: &run
   env:
     PGPASSWORD: &internal {secretRef: "$(vars.name)-internal"}
     NAME: "$(vars.name)"
+    LENIENT_RESTORE: "$(vars.lenientRestore)"
     REQUIRE_TLS: "$(vars.requireTls)"
     AWAITED_MEMBERS: "$(vars.replicas)"
     MEMORY: "$(vars.memory)"
@@ -89,5 +90,6 @@ spec:
       parameters: &parameters [{name: FILE}, {name: DATABASE, default: postgres}]
       phases: [{name: backup, group: postgresql, role: primary, tasks: [backup]}]
     - name: restore
+      retries: 0
       parameters: *parameters
       phases: [{name: restore, group: postgresql, role: primary, tasks: [restore]}]

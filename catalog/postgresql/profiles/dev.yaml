@@ -17,5 +17,6 @@ spec:
     user: app
     database: app
     requireTls: false
+    lenientRestore: false
     backupStore: ""
     backupSchedule: "@daily"

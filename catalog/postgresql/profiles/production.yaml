@@ -17,6 +17,7 @@ spec:
     user: app
     database: app
     requireTls: false
+    lenientRestore: false
     backupStore: ""
     backupSchedule: "@daily"
     etcd: postgresql-etcd

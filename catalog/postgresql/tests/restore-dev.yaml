@@ -22,3 +22,15 @@ spec:
     - check: [verify]
     - check: [application, "2"]
     - check: [login, reports, ours]
+    # A dump runs with an empty search path, so this constraint fails while it loads.
+    - check:
+        - sql
+        - >-
+          create function one() returns int return 1;
+          create function limit_of() returns int language plpgsql as 'begin return one(); end';
+          create table checked (n int check (n <= limit_of())); insert into checked values (1)
+    - shell: kelson backup create Stateful/postgresql --wait
+    - shell: kelson backup restore Stateful/postgresql --yes --wait
+    - shell: sh operate.sh logged 'the dump does not load'
+    - upgrade: {lenientRestore: true}
+    - check: [sql, select 1 / count(*) from checked]
