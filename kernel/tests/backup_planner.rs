@@ -200,3 +200,15 @@ fn the_control_plane_is_backed_up_at_once_and_after_a_key_rotation() {
     assert_eq!(leader.run_at(3, &[]), "");
     assert!(!leader.world.state.backups.contains_key(&key));
 }
+
+#[test]
+fn a_restored_cluster_ranks_its_predecessors_above_other_clusters() {
+    let mut leader = Leader::new();
+    for cluster in ["first", "second", "third"] {
+        leader.world.state = leader.world.state.restored_as(cluster, 0, &[]);
+    }
+    let store = ObjectKey::new("BackupStore", ns("default"), "offsite");
+    let ranks = ["staging", "first", "second", "third"]
+        .map(|it| leader.world.state.backup_origin_rank(&store, it));
+    assert!(ranks.is_sorted_by(|a, b| a < b), "{ranks:?}");
+}

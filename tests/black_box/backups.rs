@@ -391,3 +391,27 @@ fn slow_data_a_rootless_container_can_use_its_restored_files_and_dump() -> Resul
     }
     Ok(())
 }
+
+#[test]
+#[ignore = "slow: cargo xtask test --suite data"]
+fn slow_data_a_renamed_workload_waits_for_the_backup_of_its_former_name() -> Result<()> {
+    let site = Site::start(programs::kelson()?)?;
+    let dev = &site.dev;
+    fs::write(site.data()?.join("file"), "saved")?;
+    site.set_backup("store: offsite")?;
+    dev.ok(&["backup", "create", "db", "--wait"])?;
+    let renamed = DB.replace("BACKUP", "store: offsite").replace(
+        "{name: db}",
+        "{name: main, lifecycle: {movedFrom: {name: db}}}",
+    );
+    site.repo.commit_file("kelson/db.yaml", renamed, "rename")?;
+    dev.ok(&["wait", "main", "--revision", "HEAD"])?;
+    dev.ok(&["volumes", "delete", "vol_1", "--yes"])?;
+    site.until("the hold", || {
+        Ok(dev.run(&["status"])?.stdout.contains("RestoreAwaited"))
+    })?;
+    dev.ok(&["backup", "restore", "--all", "--yes", "--wait"])?;
+    dev.ok(&["wait", "main"])?;
+    assert_eq!(fs::read(site.data()?.join("file"))?, b"saved");
+    Ok(())
+}

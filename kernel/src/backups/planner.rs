@@ -263,6 +263,7 @@ impl BackupPlanner {
         if status.location != probe.location {
             *status = RepositoryStatus {
                 location: probe.location.clone(),
+                predecessors: std::mem::take(&mut status.predecessors),
                 ..RepositoryStatus::default()
             };
             self.expiring.remove(owner);

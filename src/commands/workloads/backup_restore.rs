@@ -237,13 +237,14 @@ fn describe(preview: &RestorePreview) -> String {
             .map(|it| format!(", {}", it.humanize()))
             .unwrap_or_default();
         lines.push(format!(
-            "  {} of slot {} on {agent}, from backup {} of {} ({} old, {}{size})",
+            "  {} of slot {} on {agent}, from backup {} of {} ({} old, {}{size}, cluster {:.8})",
             volume.name,
             volume.slot,
             backup.short_id(),
             backup.object,
             age(&backup.time.to_string(), now),
-            method_label(backup)
+            method_label(backup),
+            backup.cluster
         ));
     }
     let empty = request

@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use kelson_model::backup_spec::BACKUP_STORE;
 use kelson_model::backup_status::Backup;
 use kelson_model::object::ObjectKey;
 use kelson_model::volume_transfer::RestoreQuery;
@@ -47,7 +48,7 @@ fn destination(
     (is_wanted && !(query.only_missing && state.has_data(key, slot, &name))).then_some((slot, name))
 }
 
-/// Selects the newest verified backups, preferring this cluster's. With an ID, it selects that
+/// Selects the newest verified backups, of the nearest origin. With an ID, it selects that
 /// backup, and those of the slot's other volumes that are nearest to it in time.
 pub(super) fn select(
     state: &State,
@@ -61,7 +62,7 @@ pub(super) fn select(
         .as_ref()
         .or(query.from_name.is_none().then_some(&key.kind));
     backups.retain(|it| {
-        it.object.name == *name
+        (it.object.name == *name || query.from_name.is_none() && state.owns_backup(key, &it.object))
             && kind.is_none_or(|kind| kind.eq_ignore_ascii_case(&it.object.kind))
     });
     if BTreeSet::from_iter(backups.iter().map(|it| &it.object.kind)).len() > 1 {
@@ -93,7 +94,14 @@ pub(super) fn select(
             });
         }
         None => {
-            backups.sort_by_key(|it| (it.cluster == state.cluster, !it.unverified, it.time.0));
+            backups.sort_by_cached_key(|it| {
+                let store = ObjectKey::new(BACKUP_STORE, it.object.namespace.clone(), &it.store);
+                (
+                    state.backup_origin_rank(&store, &it.cluster),
+                    !it.unverified,
+                    it.time.0,
+                )
+            });
             backups.reverse();
         }
     }

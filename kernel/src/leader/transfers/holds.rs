@@ -111,7 +111,7 @@ fn could_fill(state: &State, backup: &Backup, volume: &Volume) -> bool {
     let Volume {
         object, slot, name, ..
     } = volume;
-    backup.object == *object
+    state.owns_backup(object, &backup.object)
         && backup.volume == *name
         && (backup.slot == *slot
             || state.is_replicated(object, *slot)

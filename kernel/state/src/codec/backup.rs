@@ -21,7 +21,8 @@ form!(RepositoryStatus {
     scrubs,
     error,
     scrub_error,
-    key
+    key,
+    predecessors,
 });
 form!(BackupStatus {
     object,

@@ -36,4 +36,6 @@ pub struct RepositoryStatus {
     pub scrub_error: Option<String>,
     /// For the control plane: the newest secret key in its last backup.
     pub key: String,
+    /// The IDs of the clusters that this one was restored from, oldest first.
+    pub predecessors: Vec<String>,
 }

@@ -46,6 +46,13 @@ impl State {
         let mut records = Records::clone(&self.records);
         let skip = |number: &mut u64| *number = number.saturating_add(skipped);
         cluster.clone_into(&mut records.cluster);
+        for (key, _) in self
+            .backup_repositories()
+            .filter(|_| cluster != self.cluster)
+        {
+            let record = records.backups.entry(key.clone()).or_default();
+            record.repository.predecessors.push(self.cluster.clone());
+        }
         skip(&mut records.index.0);
         skip(&mut records.last_task.0);
         skip(&mut records.last_agent.0);

@@ -192,6 +192,22 @@ impl State {
         }
     }
 
+    /// Ranks the origin of a backup in a store: highest this cluster, then those that it was
+    /// restored from, and lowest any other, such as a staging copy.
+    pub fn backup_origin_rank(&self, store: &ObjectKey, cluster: &str) -> Option<usize> {
+        let record = self.backups.get(store).into_iter();
+        record
+            .flat_map(|it| &it.repository.predecessors)
+            .chain([&self.cluster])
+            .position(|it| it == cluster)
+    }
+
+    /// Whether a backup of `owner` is of the object `key`, possibly from before its `movedFrom`.
+    pub fn owns_backup(&self, key: &ObjectKey, owner: &ObjectKey) -> bool {
+        let former = || self.objects.get(key)?.lifecycle.previous_key(key);
+        owner == key || former().as_ref() == Some(owner) && !self.objects.contains_key(owner)
+    }
+
     /// The status of every series.
     pub fn backup_statuses(&self) -> impl Iterator<Item = &BackupStatus> {
         self.backups.values().flat_map(|it| it.series.values())

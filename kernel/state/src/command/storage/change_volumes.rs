@@ -363,6 +363,7 @@ fn start_restore(
     };
     let before: BTreeMap<_, _> = state
         .volumes_of(key)
+        .filter(|it| !it.is_held())
         .map(|it| (it.slot, it.agent))
         .collect();
     state.put_transfer(transfer.clone());
