@@ -11,7 +11,7 @@ spec:
     version: {type: string, enum: ["4.18"], description: SeaweedFS version.}
     servers: {type: integer, minimum: 1, maximum: 100, description: Number of volume servers. Writes survive a node failure if it exceeds copies.}
     copies: {type: integer, minimum: 1, maximum: 3, immutable: true, description: Copies of each object.}
-    etcd: {type: string, immutable: true, description: The etcd instance for metadata. Without one there is a single gateway.}
+    etcd: {type: string, profiles: [production], pattern: ".+", immutable: true, description: The etcd instance for metadata.}
     accessKey: {type: string, pattern: "[A-Za-z0-9_-]{3,64}", description: ID of the S3 key.}
     cpus: {type: cpus, description: CPU share of each volume server and gateway.}
     memory: {type: bytes, minimum: 512Mi, description: Memory limit of each volume server and gateway.}

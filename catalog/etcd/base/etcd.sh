@@ -71,7 +71,9 @@ serve() {
     cluster=$MEMBER=$peer state=new
     if [ -d data/etcd/member/wal ]; then
         rm -f data/creates-cluster
-        refuse_skipped_version "$(readlink data/minor-version || echo 4)"
+        # Data without the link is of 3.4, unless an image wrote it.
+        if [ -d dist ]; then assumed=4; else assumed=$minor; fi
+        refuse_skipped_version "$(readlink data/minor-version || echo "$assumed")"
     elif [ "$MEMBERS" -gt 1 ] && [ ! -f data/creates-cluster ]; then
         state=existing
         until join; do sleep 1; done

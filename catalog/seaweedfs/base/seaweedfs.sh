@@ -112,7 +112,13 @@ repair() {
 }
 
 # This member's address, if it has data.
-listed_address() { LIMIT=30s shell 'volume.list -v=3' | sed -n "s/.*DataNode \($MEMBER\.[^ ]*\).*/\1/p" | uniq; }
+listed_address() {
+    local list
+    if ! list=$(LIMIT=30s shell 'volume.list -v=3') || [[ $list != *Topology* ]]; then
+        echo "the masters do not answer" >&2 && return 1
+    fi
+    sed -n "s/.*DataNode \($MEMBER\.[^ ]*\).*/\1/p" <<<"$list" | uniq
+}
 
 # Moves this member's data to the others. The shell exits with 0 even if a command fails.
 evacuate() {
@@ -120,7 +126,12 @@ evacuate() {
     # A server that is down would look empty.
     socat -u /dev/null "TCP4:$MEMBER.$domain:18080,connect-timeout=10"
     node=$(listed_address)
-    [ -z "$node" ] || LIMIT=1h shell lock "volumeServer.evacuate -node $node -apply" unlock
+    if [ -n "$node" ]; then
+        LIMIT=1h shell lock "volumeServer.evacuate -node $node -apply" unlock
+    else
+        # A new leader knows a server only after its next heartbeat.
+        sleep 15
+    fi
     node=$(listed_address)
     [ -z "$node" ] || { echo "$MEMBER still has data" >&2 && exit 1; }
 }

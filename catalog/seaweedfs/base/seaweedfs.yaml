@@ -49,7 +49,6 @@ spec:
         args: [seaweedfs.sh, gateway]
         env:
           <<: *env
-          ETCD: "$(vars.etcd)"
           AWS_ACCESS_KEY_ID: "$(vars.accessKey)"
           AWS_SECRET_ACCESS_KEY: {secretRef: "$(vars.name)-secret-key"}
       resources: *resources

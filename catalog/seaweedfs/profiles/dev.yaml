@@ -8,7 +8,6 @@ spec:
     version: "4.18"
     servers: 1
     copies: 1
-    etcd: ""
     accessKey: admin
     cpus: 0.1
     memory: 512Mi

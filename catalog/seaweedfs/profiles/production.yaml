@@ -23,7 +23,7 @@ spec:
               placement: *apart
             - name: gateway
               run:
-                env: {MASTERS: "3", ETCD_CA: {secretRef: "$(vars.etcd)-ca"}}
+                env: {MASTERS: "3", ETCD: "$(vars.etcd)", ETCD_CA: {secretRef: "$(vars.etcd)-ca"}}
               volumes: null
               placement: *apart
             - {name: repair, run: {env: {MASTERS: "3"}}}
