@@ -2,7 +2,7 @@ apiVersion: kelson/v1
 kind: Overlay
 metadata: {name: production}
 spec:
-  bases: [../base/patroni.yaml]
+  bases: [../base/patroni.yaml, ../base/archive-check.yaml]
   vars:
     name: postgresql
     version: "18.6"

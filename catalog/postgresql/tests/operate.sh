@@ -41,6 +41,14 @@ enable-archive)
     kelson package install seaweedfs --profile dev --wait
     with_archive postgresql upgrade postgresql
     ;;
+interrupt-archive)
+    gateway() { kelson framework call stateful "$1" '{"name": "seaweedfs", "member": "gateway-0"}'; }
+    gateway suspend
+    kelson exec postgresql -- bash postgresql.sh sql -c 'create table pending (); select pg_switch_wal()'
+    until kelson why Service/postgresql-archive-check | grep 'does not reach the archive'; do sleep 5; done
+    kelson status
+    gateway resume
+    ;;
 recover-copy)
     with_archive copy install postgresql --catalog catalog --name copy --profile production --set replicas=1 \
         --set etcd=postgresql-etcd --set recoverFrom=postgresql --set "recoverTo=$(cat "$SCRATCH/time")"

@@ -20,3 +20,5 @@ spec:
     - check: [erase]
     - check: [archived]
     - shell: sh operate.sh recover-copy
+    - shell: sh operate.sh interrupt-archive
+    - wait: {}

@@ -118,6 +118,7 @@ class BaseBackups:
         # When the newest one ended: 0 without one, and None on a standby.
         self.newest: float | None = None
         self.history = ""
+        self.is_failing = False
 
     def run(self) -> None:
         delay = 5
@@ -125,9 +126,10 @@ class BaseBackups:
             time.sleep(delay)
             try:
                 self.take_if_due()
-                delay = 5
+                delay, self.is_failing = 5, False
             except ERRORS as error:
                 delay = min(delay * 2, 900)
+                self.is_failing = delay > 30
                 print(f"no base backup, retrying in {delay} s: {error}", file=sys.stderr)
 
     def take_if_due(self) -> None:

@@ -1,4 +1,4 @@
-"""Serves /ready, /health and /metrics."""
+"""Serves /ready, /health, /archive and /metrics."""
 
 import json
 import socketserver
@@ -102,6 +102,18 @@ class Monitor(socketserver.ThreadingTCPServer):
                 raise
         return "healthy"
 
+    def archive(self) -> str:
+        """Names what keeps the primary's archive from being current."""
+        query = """select 1 from pg_ls_archive_statusdir(), pg_stat_archiver
+            where name like '%.ready' and now() - modification > case
+                when last_failed_time > coalesce(last_archived_time, '-infinity')
+                then interval '30s' else interval '10min' end limit 1"""
+        if sql(None, query):
+            return f"problem: WAL does not reach the archive; see the log of {MEMBER}"
+        if self.backups.is_failing:
+            return f"problem: base backups fail; see the log of {MEMBER}"
+        return "current"
+
     def metrics(self) -> str:
         lines = ["pg_up 0"]
         with suppress(*ERRORS):
@@ -119,7 +131,12 @@ class Handler(BaseHTTPRequestHandler):
 
     def do_GET(self) -> None:
         monitor = self.server
-        pages = {"/ready": monitor.ready, "/health": monitor.health, "/metrics": monitor.metrics}
+        pages = {
+            "/ready": monitor.ready,
+            "/health": monitor.health,
+            "/archive": monitor.archive,
+            "/metrics": monitor.metrics,
+        }
         try:
             status, text = (200, pages[self.path]()) if self.path in pages else (404, "not found")
         except ERRORS as error:
