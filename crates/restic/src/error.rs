@@ -26,6 +26,8 @@ pub enum ErrorKind {
     Damaged,
     /// Another process holds a lock.
     Locked,
+    /// The bucket does not exist.
+    NoBucket,
     /// The repository does not exist.
     NoRepository,
     /// restic is missing or too old.
@@ -37,7 +39,7 @@ pub enum ErrorKind {
 
 /// Lower-case phrases of restic's messages, in order of precedence. Its exit codes tell only a few
 /// failures apart, and only in recent versions.
-const PHRASES: [(ErrorKind, &[&str]); 7] = [
+const PHRASES: [(ErrorKind, &[&str]); 8] = [
     (ErrorKind::WrongKey, &["wrong password"]),
     (
         ErrorKind::Full,
@@ -50,6 +52,7 @@ const PHRASES: [(ErrorKind, &[&str]); 7] = [
             "cap exceeded",
         ],
     ),
+    (ErrorKind::NoBucket, &["bucket does not exist"]),
     (ErrorKind::Locked, &["is already locked"]),
     (
         ErrorKind::Denied,
@@ -163,6 +166,10 @@ impl fmt::Display for Error {
             ErrorKind::Locked => (
                 "the repository is locked",
                 "retry when that process ends, or 30 minutes after it has crashed",
+            ),
+            ErrorKind::NoBucket => (
+                "the store has no such bucket",
+                "create it, or correct the URL",
             ),
             ErrorKind::NoRepository => ("the store has no such repository", "check its URL"),
             ErrorKind::NotInstalled => (

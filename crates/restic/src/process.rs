@@ -243,8 +243,10 @@ impl ErrorLog {
                     .entry(request)
                     .or_insert_with(Instant::now);
                 let found = Error::classify(std::slice::from_ref(self.last_retry.insert(error)));
-                let is_permanent = matches!(found.kind, ErrorKind::Full | ErrorKind::Denied)
-                    || is_pack && is_absent(&found.message);
+                let is_permanent = matches!(
+                    found.kind,
+                    ErrorKind::Full | ErrorKind::Denied | ErrorKind::NoBucket
+                ) || is_pack && is_absent(&found.message);
                 return (is_permanent || since.elapsed() > RETRY_LIMIT).then_some(found);
             }
         }

@@ -346,4 +346,6 @@ async fn slow_data_s3_backups_are_incremental_and_outlast_wrong_keys_and_an_outa
     assert_fails(repository.list().await, ErrorKind::Unreachable);
     store.restart().unwrap();
     assert_eq!(site.restore(&backup).await.unwrap(), content);
+    site.access.location = format!("{}/mistyped/a/prefix", store.endpoint);
+    assert_fails(site.execute(Operation::List).await, ErrorKind::NoBucket);
 }

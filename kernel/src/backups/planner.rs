@@ -215,12 +215,13 @@ impl BackupPlanner {
             let is_amended = status.error.is_some()
                 && retry.is_some_and(|it| it.settings != settings(state, owner, &status.store));
             let due = is_amended.then_some(now).or(status.due);
-            if status.paused.is_some() {
+            // A request outlasts a move or restore.
+            if target.paused.is_some() {
                 status.served = status.served.max(record.requested);
             } else if let Some(since) = is_requested
                 .then_some(WallTime(0))
                 .or(due)
-                .filter(|it| *it <= now)
+                .filter(|it| *it <= now && status.paused.is_none())
             {
                 let series = Series {
                     cluster: state.cluster.clone(),

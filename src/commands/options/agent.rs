@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use kelson_api_client::Client;
+use kelson_model::agent::AgentState;
 use kelson_model::view::{AgentView, List};
 
 use crate::context::Context;
@@ -11,10 +12,24 @@ use crate::output::{Output, sanitize};
 
 /// The agent with this ID or unique name.
 pub(crate) async fn find_agent(client: &Client, name: &str) -> Result<AgentView, Failure> {
+    find_among(client, name, |_| true).await
+}
+
+/// The same for a destination, which often has the name of the node that it replaces.
+pub(crate) async fn find_destination(client: &Client, name: &str) -> Result<AgentView, Failure> {
+    find_among(client, name, |it| it.state != AgentState::Gone).await
+}
+
+async fn find_among(
+    client: &Client,
+    name: &str,
+    is_eligible: fn(&AgentView) -> bool,
+) -> Result<AgentView, Failure> {
     let list: List<AgentView> = client.get_as("/v1/agents", &[]).await?;
     let mut found = list
         .items
         .into_iter()
+        .filter(is_eligible)
         .filter(|it| it.id == name || it.name == name);
     match (found.next(), found.next()) {
         (Some(agent), None) => Ok(agent),

@@ -155,7 +155,7 @@ fn data_loss_warning(volume: &VolumeView) -> String {
         .map(|task| format!("; {task} will be stopped"));
     sanitize(&format!(
         "{id} ({}, {size}) belongs to slot {slot} of {}. All its data will be lost, and the slot \
-         restarts empty{}.",
+         restarts empty, or waits for a restore if it has backups{}.",
         volume.name,
         volume.object,
         ends.unwrap_or_default()
@@ -257,7 +257,7 @@ vol_2  data  db.1  shop       10Gi  agt_2  ready  0s   0s        node-2
     fn deleting_an_owned_volume_warns_of_the_data_loss() {
         assert_eq!(
             data_loss_warning(&volume("vol_1", Some("tsk_7"), None)),
-            "vol_1 (data, 10Gi) belongs to slot 1 of Service shop/db. All its data will be lost, and the slot restarts empty; tsk_7 will be stopped."
+            "vol_1 (data, 10Gi) belongs to slot 1 of Service shop/db. All its data will be lost, and the slot restarts empty, or waits for a restore if it has backups; tsk_7 will be stopped."
         );
     }
 }
