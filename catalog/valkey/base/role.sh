@@ -4,6 +4,7 @@
 #
 #   data/joined   the volume has held the elected primary's data
 #   claim         the epoch in which this run is the primary
+#   resumed       this run has taken the role of its predecessor, and has no claim yet
 #   promotable    this run has been in sync, so Sentinel may promote it
 export LC_ALL=C
 trap '' PIPE
@@ -34,6 +35,7 @@ read_state() {
 
 report() {
     [[ $state == master || $state == restoring || ! -f claim ]] || rm claim
+    [[ $state != following || ! -f resumed ]] || rm resumed
     if [[ -f claim ]] && read -r <claim; then
         echo "primary $REPLY"
     elif [[ $state == following ]]; then
@@ -66,8 +68,23 @@ introduce() {
     done
 }
 
+# Whether a majority of Sentinels reaches the primary, and none is replacing it.
+is_undisputed() {
+    local n replies
+    replies=$(
+        for n in 0 1 2; do PATIENCE=1 sentinel $n "sentinel master $NAME" 2>/dev/null | paste -sd ' ' & done
+        wait
+    )
+    [[ $replies != *failover_in_progress* ]] && (($(grep -cE ' flags master .* last-ping-sent [0-9]{1,2} ' <<<"$replies") >= 2))
+}
+
 # Returns whether nothing is left to do, like `join`.
 lead() {
+    # Its downtime can still cause a failover, which would discard what it accepts now.
+    if [[ -f resumed ]]; then
+        is_undisputed || return
+        rm resumed
+    fi
     if [[ -f claim ]]; then ask_sentinels 3; else ask_sentinels 2; fi
     if [[ $elected == "$me" ]]; then
         if ((views >= 2)); then echo "$epoch" >claim && mark_joined; fi
@@ -93,6 +110,7 @@ join() {
     ask_sentinels 2
     if [[ $state == idle ]] && { is_founder || [[ $elected == "$me" && $views == 2 && -f data/joined ]]; }; then
         target='no one'
+        is_founder || touch resumed
     elif ((views == 1 && ${#blank[@]} == 2)); then
         introduce "$elected"
     elif ((views == 2)); then
