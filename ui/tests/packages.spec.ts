@@ -20,7 +20,7 @@ test("a package is found, configured, planned and downloaded as a patch", async 
   await page.getByRole("link", { name: "Install", exact: true }).click();
 
   const replicas = page.getByLabel("replicas", { exact: true });
-  await expect(replicas).toHaveValue("2");
+  await expect(replicas).toHaveValue("3");
   await page.getByLabel("Profile").selectOption("dev");
   await expect(replicas).toHaveValue("1");
   await replicas.fill("99");
