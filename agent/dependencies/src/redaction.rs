@@ -16,7 +16,7 @@ pub(crate) fn summary(output: &str) -> String {
     let is_error = |line: &String| {
         let line = line.to_ascii_lowercase();
         let prefixes = ["[error]", "error", "e: ", "critical"];
-        prefixes.iter().any(|it| line.starts_with(it))
+        prefixes.iter().any(|it| line.starts_with(it)) || line.ends_with(": checksum mismatch")
     };
     let first = lines.iter().position(is_error);
     let lines = lines
