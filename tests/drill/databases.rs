@@ -51,7 +51,7 @@ pub(crate) const DATABASES: &[Database] = &[
     Database {
         package: "postgresql",
         name: "sql",
-        process: "^postgres: ",
+        process: "^[^ ]*python3 cluster/server.py",
         failover: bounds::POSTGRESQL_FAILOVER,
         loss: None,
         sizes: "cpus=0.25 memory=512Mi disk=512Mi etcd.disk=256Mi",
