@@ -58,7 +58,7 @@ impl Series {
     }
 }
 
-/// Reads an item of `restic snapshots --json`. Whoever has the password can write any tag, so the
+/// Reads an item of `restic snapshots --json`. Anyone with the password can write any tag, so the
 /// namespace is the repository's.
 pub(crate) fn backup_of(snapshot: &Value, access: &Access) -> Option<Backup> {
     let tags = snapshot.get("tags")?.as_array()?;

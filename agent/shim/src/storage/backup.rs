@@ -66,7 +66,7 @@ pub(crate) fn confine(
     Err(Command::new(program).args(arguments).exec())
 }
 
-/// The mode `ns-unstage`: durably moves a restored volume into the parent directory. Whoever has
+/// The mode `ns-unstage`: durably moves a restored volume into the parent directory. Anyone with
 /// the repository's password decides what a backup contains, so nothing else is taken.
 pub(crate) fn unstage(namespace: &OsStr, punches_holes: bool) -> io::Result<()> {
     enter(namespace)?;
