@@ -29,6 +29,8 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 const MAX_THREADS: usize = 4;
 /// Go's soft limit. The index of a very large repository can exceed it.
 const MEMORY_LIMIT: &str = "224MiB";
+/// The heap's growth between collections. With restic's 50 %, a backup takes a tenth longer.
+const GC_PERCENT: &str = "300";
 
 type Version = [u32; 3];
 const OLDEST: Version = [0, 14, 0];
@@ -142,6 +144,7 @@ impl Repository {
         let mut command = self.command(launcher)?;
         command
             .env("RESTIC_PROGRESS_FPS", "1")
+            .env("GOGC", GC_PERCENT)
             .arg(verb)
             .args((self.version >= JSON_SINCE).then_some("--json"));
         Ok(command)
