@@ -7,6 +7,9 @@ zone=$(echo "$KELSON_NAMESPACE" | tr / '\n' | tac | paste -sd .)
 domain=$NAME.$zone.kelson-task.internal
 # Members address each other by name, which survives a change of node or host port.
 peer=https://$MEMBER.$domain:2380
+# 3.6 panics if it replays the v2 entries that each health check of 3.4 writes. So 3.5 takes a Raft
+# snapshot after this many entries, and an upgrade from it first appends more than that.
+snapshot_count=200
 
 ctl() { etcdctl --cacert ca.crt --cert member.crt --key member.key "$@"; }
 
@@ -62,6 +65,9 @@ check_version() {
     refuse_skipped_version "$oldest"
     [ "$(own_minor)" -ge "$oldest" ] ||
         { echo "etcd 3.$oldest cannot be downgraded: revert the change of version" >&2 && exit 1; }
+    [ "$oldest.$(own_minor)" = 5.6 ] || return 0
+    # Listing alarms goes through the log, and changes nothing.
+    for _ in $(seq 0 "$snapshot_count"); do ctl --endpoints "$all" alarm list >/dev/null; done
 }
 
 serve() {
@@ -83,7 +89,7 @@ serve() {
     # Patroni uses the JSON gateway.
     case $minor in
     4) set -- --experimental-peer-skip-client-san-verification --enable-grpc-gateway=false ;;
-    5) set -- --experimental-peer-skip-client-san-verification ;;
+    5) set -- --experimental-peer-skip-client-san-verification --snapshot-count "$snapshot_count" ;;
     *) set -- --peer-skip-client-san-verification ;;
     esac
     address=$(getent ahostsv4 "$HOST" | sed 's/ .*//;q')
