@@ -32,7 +32,7 @@ mod storage;
 mod support;
 mod version;
 
-pub use backups::{BackupJob, BackupPlanner, BackupWork};
+pub use backups::{BackupJob, BackupPlanner, BackupWork, RestoredSeries};
 pub use handle::config::{BuiltIn, KernelConfig, MemberIdentity};
 pub use handle::kernel::{Kernel, KernelError};
 pub use handle::proposals::SubmitError;

@@ -7,13 +7,13 @@
 )]
 
 use kelson_kernel::{BackupJob, BackupPlanner, BackupWork};
-use kelson_model::backup_status::{BackupStatus, CreateBackup};
+use kelson_model::backup_status::{Backup, BackupStatus, CreateBackup};
 use kelson_model::capability::Capability;
 use kelson_model::object::ObjectKey;
 use kelson_model::task::TaskState;
 use kelson_model::time::WallTime;
 use kelson_restic::Operation;
-use kelson_state::command::{Command, SetClusterVersion};
+use kelson_state::command::{AdvanceVolumes, Command, SetClusterVersion};
 use serde_json::json;
 
 use self::world::{World, desired, keeper, ns, service, spec, with_volume};
@@ -29,6 +29,7 @@ struct Leader {
     planner: BackupPlanner,
     now: WallTime,
     key: &'static str,
+    stored: Vec<Backup>,
 }
 
 impl Leader {
@@ -51,6 +52,7 @@ impl Leader {
             planner: BackupPlanner::default(),
             now: WallTime(0),
             key: "first",
+            stored: Vec::new(),
         };
         leader.declare_store(false);
         assert_eq!(leader.run_at(0, &[]), "probe");
@@ -89,19 +91,50 @@ impl Leader {
                 BackupWork::Backup { name, .. } => {
                     name.1.map_or("cluster".to_owned(), |it| it.to_string())
                 }
+                BackupWork::LookUp(_) => "lookup".to_owned(),
                 BackupWork::Maintain(Operation::Expire(..)) => "expire".to_owned(),
                 BackupWork::Maintain(other) => format!("{other:?}").to_lowercase(),
             };
             let backup = json!({"id": "1", "time": self.now.to_string(), "duration": "1s", "method": "live", "size": "1Mi", "added": "1Mi"});
-            let result = match failing.contains(&&*name) {
-                true => Err("it failed".to_owned()),
-                false => Ok(serde_json::from_value(backup).unwrap()),
+            let result = match (failing.contains(&&*name), &job.work) {
+                (true, _) => Err("it failed".to_owned()),
+                (false, BackupWork::LookUp(it)) => {
+                    Ok(it.last_backup(&self.world.state, &job.repository, &self.stored))
+                }
+                (false, _) => Ok(serde_json::from_value(backup).unwrap()),
             };
             self.planner.finish(&job, result, self.now);
             names.push(name);
             assert!(names.len() < 20, "{names:?}");
         }
         names.join(" ")
+    }
+
+    /// Puts a backup in the store. Its ID repeats the digit of its minute.
+    fn store(&mut self, minute: u64, cluster: &str, name: &str, slot: u32) {
+        let backup = json!({"id": minute.to_string().repeat(64), "cluster": cluster, "slot": slot,
+            "time": WallTime(minute * 60_000).to_string(), "object": service(name),
+            "volume": self.first().volume, "method": "live", "store": "offsite"});
+        self.stored.push(serde_json::from_value(backup).unwrap());
+    }
+
+    /// Restores slot 0.
+    fn restore(&mut self, digit: &str) {
+        let volume = json!({"slot": 0, "name": self.first().volume, "store": "offsite",
+            "backup": digit.repeat(64)});
+        let request = json!({"restore": {"object": service("db"), "from": "default",
+            "volumes": [volume], "emptied": [], "onlyMissing": false}});
+        let world = &mut self.world;
+        world.done(Command::ChangeVolumes(
+            serde_json::from_value(request).unwrap(),
+        ));
+        let id = world.state.index;
+        world.done(Command::AdvanceVolumes(AdvanceVolumes::Stop(id)));
+        let tasks = world.state.tasks_of_slots(&[(service("db"), 0)]);
+        for task in Vec::from_iter(tasks.into_iter().map(|it| it.id())) {
+            world.say(task, TaskState::Killed);
+        }
+        world.done(Command::AdvanceVolumes(AdvanceVolumes::Switch(id)));
     }
 
     fn first(&self) -> &BackupStatus {
@@ -211,4 +244,31 @@ fn a_restored_cluster_ranks_its_predecessors_above_other_clusters() {
     let ranks = ["staging", "first", "second", "third"]
         .map(|it| leader.world.state.backup_origin_rank(&store, it));
     assert!(ranks.is_sorted_by(|a, b| a < b), "{ranks:?}");
+}
+
+#[test]
+fn a_restored_volume_shows_the_newest_backup_of_its_own_series() {
+    let mut leader = Leader::new();
+    let own = leader.world.state.cluster.clone();
+    leader.store(1, "unrelated", "db", 0);
+    leader.store(7, "unrelated", "db", 0);
+    leader.store(8, &own, "other", 0);
+    leader.store(9, &own, "db", 1);
+    leader.restore("8");
+    assert_eq!(leader.run_at(10, &[]), "lookup");
+    assert_eq!(leader.first().last, None);
+
+    leader.restore("1");
+    assert_eq!(leader.run_at(11, &["lookup"]), "lookup");
+    assert_eq!(leader.run_at(12, &[]), "lookup");
+    assert_eq!(leader.first().last.as_ref().unwrap().id, "11111111");
+
+    for minute in 2..5 {
+        leader.store(minute, &own, "db", 0);
+    }
+    leader.stored.last_mut().unwrap().unverified = true;
+    leader.restore("2");
+    assert_eq!(leader.run_at(13, &[]), "lookup");
+    assert_eq!(leader.first().last.as_ref().unwrap().id, "33333333");
+    assert_eq!(leader.run_at(60, &[]), "0 expire 1 expire");
 }

@@ -1,15 +1,16 @@
 //! Backups of volumes and of the control plane, with the real restic.
 
 use std::fs;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
-use anyhow::{Result, ensure};
+use anyhow::Result;
 use kelson_testkit::containers::{ImageBuilder, Registry};
-use kelson_testkit::{Cli, Dev, Look, TestRepo, command, containers, http, processes, programs};
+use kelson_testkit::{Cli, Dev, Look, TestRepo, containers, http, processes, programs};
 use rustix::process::Signal;
 use tempfile::TempDir;
 
 use crate::cluster::DEADLINE;
+use crate::volume_setup::{commit_store, create_secret, shell, volume_data};
 
 const DB: &str = "apiVersion: kelson/v1
 kind: Service
@@ -29,47 +30,18 @@ struct Site {
     outside: TempDir,
 }
 
-fn shell(directory: &Path, script: &str) -> Result<String> {
-    let output = command("sh")
-        .current_dir(directory)
-        .args(["-ec", script])
-        .output()?;
-    ensure!(
-        output.status.success(),
-        "{script}: {}",
-        String::from_utf8_lossy(&output.stderr)
-    );
-    Ok(String::from_utf8(output.stdout)?)
-}
-
 impl Site {
     /// A cluster with a store, and a Service whose backups are off.
     fn start(program: PathBuf) -> Result<Self> {
         let (repo, outside) = (TestRepo::init()?, TempDir::new()?);
         repo.commit_file("kelson/README.md", "", "first")?;
         let dev = Dev::builder().program(program).repo(repo.path()).start()?;
+        shell(outside.path(), "chmod 777 .")?;
         for name in ["store-key", "cluster-key"] {
-            shell(
-                outside.path(),
-                &format!("chmod 777 .; echo value-of-{name} >{name}"),
-            )?;
-            let value = fs::File::open(outside.path().join(name))?;
-            ensure!(
-                dev.command(&["secret", "encrypt", name])
-                    .stdin(value)
-                    .status()?
-                    .success()
-            );
+            create_secret(&dev, outside.path(), name)?;
         }
+        commit_store(&repo, &outside.path().join("store"), "store-key")?;
         let site = Self { dev, repo, outside };
-        let spec = format!(
-            "{{url: '{}', password: {{secretRef: store-key}}}}",
-            site.url()
-        );
-        let store = format!(
-            "{{apiVersion: kelson/v1, kind: BackupStore, metadata: {{name: offsite}}, spec: {spec}}}"
-        );
-        site.repo.write("kelson/store.yaml", store)?;
         site.set_backup("store: ''")?;
         Ok(site)
     }
@@ -86,16 +58,8 @@ impl Site {
 
     /// The data of the volume in use.
     fn data(&self) -> Result<PathBuf> {
-        let volumes = self.dev.json(&["volumes"])?;
-        let used = volumes["items"]
-            .as_array()
-            .unwrap()
-            .iter()
-            .find(|it| it["task"].is_string());
-        Ok(self.dev.data_dir().join(format!(
-            "agent/volumes/{}/data",
-            used.unwrap()["id"].as_str().unwrap()
-        )))
+        let data = volume_data(&self.dev, |it| it["task"].is_string())?;
+        Ok(self.dev.data_dir().join("agent").join(data))
     }
 
     fn until(&self, what: &str, holds: impl Fn() -> Result<bool>) -> Result<()> {
@@ -154,6 +118,11 @@ fn plain_restic_restores_a_quiesced_backup_and_a_failed_dump_is_reported() -> Re
     );
     assert_eq!(dev.tasks()?[0]["pid"], task);
 
+    let warning = dev.run(&["volumes", "delete", "vol_1"])?.stderr;
+    assert!(
+        warning.contains(" ago), and the slot waits for"),
+        "{warning}"
+    );
     site.repo
         .edit("kelson/db.yaml", "name: data", "name: renamed")?;
     assert!(dev.ok(&["plan"])?.contains("volume 'data' (last backup "));
@@ -413,5 +382,49 @@ fn slow_data_a_renamed_workload_waits_for_the_backup_of_its_former_name() -> Res
     dev.ok(&["backup", "restore", "--all", "--yes", "--wait"])?;
     dev.ok(&["wait", "main"])?;
     assert_eq!(fs::read(site.data()?.join("file"))?, b"saved");
+    Ok(())
+}
+
+#[test]
+#[ignore = "slow: cargo xtask test --suite data"]
+fn slow_data_the_error_for_another_users_store_directory_has_the_fix() -> Result<()> {
+    if !containers::enter() {
+        return Ok(());
+    }
+    let site = Site::start(containers::unprivileged_dev(true)?)?;
+    site.set_backup("store: offsite")?;
+    let on_request = CONTROL_PLANE.replace("schedule: '@yearly', ", "");
+    site.dev.settle(
+        &site
+            .repo
+            .commit_file("kelson/cluster.yaml", on_request, "cluster")?,
+    )?;
+    for (object, user) in [("Cluster/backup", " kelson "), ("db", " kelson-agent ")] {
+        shell(site.outside.path(), "install -d -o 0 -m 700 store")?;
+        let create = ["backup", "create", object, "--wait"];
+        let denied = site.dev.run(&create)?;
+        assert!(denied.stderr.contains(user), "{denied}");
+        let fix = denied.stderr.split('`').nth(1).unwrap();
+        shell(site.outside.path(), &fix.replace(user, " 4321 "))?;
+        site.dev.ok(&create)?;
+    }
+    Ok(())
+}
+
+#[test]
+#[ignore = "slow: cargo xtask test --suite data"]
+fn slow_data_a_requested_backup_fails_if_it_skips_a_slot() -> Result<()> {
+    let site = Site::start(programs::kelson()?)?;
+    let (dev, create) = (&site.dev, ["backup", "create", "db", "--wait"]);
+    let two = DB.replace("BACKUP", "store: offsite") + "  instances: 2\n";
+    dev.settle(&site.repo.commit_file("kelson/db.yaml", two, "two")?)?;
+    dev.ok(&create)?;
+    dev.ok(&["volumes", "delete", "vol_1", "--yes"])?;
+    site.until("the hold", || Ok(dev.ok(&["volumes"])?.contains("held")))?;
+    let partial = dev.run(&create)?;
+    assert!(
+        partial.code == Some(1) && partial.stderr.contains("slot 0 was skipped"),
+        "{partial}"
+    );
     Ok(())
 }

@@ -70,6 +70,7 @@ mod unattended;
 mod unavailable;
 mod upgrade;
 mod virtual_ips;
+mod volume_setup;
 mod volume_transfers;
 mod volumes;
 mod wait;

@@ -4,10 +4,11 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, Result, ensure};
-use kelson_testkit::{LocalNodes, command, containers, skip};
+use kelson_testkit::{LocalNodes, containers, skip};
 use serde_json::{Value, json};
 
 use crate::cluster::text;
+use crate::volume_setup::{commit_object, commit_store, create_secret, shell, volume_data};
 
 /// Appends to its volume, and then acknowledges the new length outside it. The file `gate` delays
 /// its exit, but not its writes.
@@ -18,19 +19,6 @@ struct Site(LocalNodes);
 
 fn words(line: &str) -> Vec<&str> {
     line.split(' ').collect()
-}
-
-fn shell(directory: &Path, script: &str) -> Result<String> {
-    let output = command("sh")
-        .current_dir(directory)
-        .args(["-ec", script])
-        .output()?;
-    ensure!(
-        output.status.success(),
-        "{script}: {}",
-        String::from_utf8_lossy(&output.stderr)
-    );
-    Ok(String::from_utf8(output.stdout)?)
 }
 
 impl Site {
@@ -58,11 +46,7 @@ impl Site {
     }
 
     fn commit(&self, kind: &str, name: &str, spec: Value) -> Result<()> {
-        let manifest = json!({"apiVersion": "kelson/v1", "kind": kind, "metadata": {"name": name}, "spec": spec});
-        self.0
-            .repo
-            .commit_file(&format!("kelson/{name}.yaml"), manifest.to_string(), name)
-            .map(drop)
+        commit_object(&self.0.repo, kind, name, spec)
     }
 
     fn declare_db(&self, script: &str, mut volume: Value) -> Result<()> {
@@ -75,20 +59,10 @@ impl Site {
     /// Waits until an object's volume is in use on an agent, and returns its directory.
     fn data(&self, name: &str, agent: &str) -> Result<PathBuf> {
         self.ok(&format!("wait {name} --revision HEAD"))?;
-        let list = self.0.json(&["volumes"])?;
-        let mut all = list["items"].as_array().unwrap().iter();
-        let volume = all
-            .find(|it| it["object"]["name"] == name && it["role"].is_null())
-            .context("no volume")?;
-        ensure!(volume["agentName"] == agent, "{volume}");
-        let data = if volume["sizeEnforced"] == true {
-            "mnt/data"
-        } else {
-            "data"
-        };
-        Ok(self
-            .0
-            .path(&format!("{agent}/volumes/{}/{data}", text(volume, "/id"))))
+        let data = volume_data(&self.0, |it| {
+            it["object"]["name"] == name && it["role"].is_null() && it["agentName"] == agent
+        })?;
+        Ok(self.0.path(agent).join(data))
     }
 
     fn until_no_volumes(&self, agent: &str) -> Result<()> {
@@ -119,14 +93,8 @@ impl Site {
     }
 
     fn declare_store(&self, directory: &Path, password: &str) -> Result<()> {
-        fs::write(self.0.path("key"), password)?;
-        let output = self
-            .0
-            .command(&["secret", "encrypt", password])
-            .stdin(fs::File::open(self.0.path("key"))?)
-            .output()?;
-        ensure!(output.status.success(), "{output:?}");
-        self.commit("BackupStore", "offsite", json!({"url": format!("file://{}", directory.display()), "password": {"secretRef": password}}))
+        create_secret(&self.0, &self.0.path(""), password)?;
+        commit_store(&self.0.repo, directory, password)
     }
 
     fn declare_protected_db(&self) -> Result<()> {
@@ -158,7 +126,13 @@ impl Site {
 
 #[test]
 fn a_move_and_a_drain_lose_no_acknowledged_write() -> Result<()> {
-    let site = Site::with_writer()?;
+    let mut site = Site::with_writer()?;
+    // The destination has the name of an agent that is gone.
+    site.0.kill("two")?;
+    site.ok("agents gone two --yes")?;
+    fs::rename(site.0.path("two"), site.0.path("gone"))?;
+    site.0.restart("two")?;
+    site.until_shown("agents", "agt_3")?;
     site.fails("volumes move db --to one", 5, "already on")?;
     site.ok("volumes move vol_1 --to two --wait")?;
     site.check_writes()?;
@@ -249,6 +223,7 @@ fn slow_data_a_new_cluster_waits_for_its_restore_and_can_restore_to_another_name
     new.ok("backup restore --all --yes --wait")?;
     assert_eq!(fs::read(new.data("db", "one")?.join("file"))?, b"second");
     new.fails("backup restore --all --yes --wait", 0, "nothing to restore")?;
+    new.until_shown("backup status", "complete")?;
 
     new.commit("Volume", "copy", json!({"size": "64Mi"}))?;
     new.ok("wait copy --revision HEAD")?;

@@ -16,6 +16,9 @@ spec:
     - shell: sh operate.sh logged "public.obstacle.it"
     - check: [write]
     - check: [is, show server_version, "17.10"]
+    # What a primary leaves in etcd if its node is lost during pg_upgrade.
+    - shell: kelson exec postgresql -- bash patroni.sh ctl edit-config -q --force -s pause=true -s upgrading=lost
+    - shell: sh operate.sh logged "abandoned the major upgrade of lost"
     - check: [sql, drop table obstacle]
     - shell: sh operate.sh restart-primary
     - wait: {}

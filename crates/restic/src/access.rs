@@ -79,6 +79,29 @@ impl Access {
             .then(|| self.repository().into())
     }
 
+    /// Adds the exact fix to an error about the permissions of a directory. Members and agents run
+    /// as different users, and restic creates missing directories for its own user only.
+    pub fn explain_denial(&self, error: Error) -> Error {
+        let is_denied = error.kind == ErrorKind::Denied
+            && error.message.to_lowercase().contains("permission denied");
+        let Some(store) = self.location.strip_prefix("file://").filter(|_| is_denied) else {
+            return error;
+        };
+        let (user, nodes) = match self.is_control_plane {
+            true => ("kelson", "members"),
+            false => ("kelson-agent", "agents"),
+        };
+        let (folder, cause) = (self.repository(), error.message);
+        Error {
+            kind: ErrorKind::Failed,
+            message: format!(
+                "the store denies access; if {nodes} run as {user}, run \
+                 `mkdir -p {folder} && chown -R {user} {folder} && chmod a+x {store}` as root, \
+                 and the same chmod on any private parent directory ({cause})"
+            ),
+        }
+    }
+
     /// `HOST:PORT` of an S3 server.
     pub(crate) fn server(&self) -> Option<String> {
         let (scheme, rest) = self

@@ -8,7 +8,7 @@ use kelson_model::cluster::CLUSTER;
 use kelson_model::id::AgentId;
 use kelson_model::quantity::{Bytes, Millis};
 use kelson_model::task::TaskState;
-use kelson_restic::{Job, Progress, Report, Series, Summary, VolumeBackup};
+use kelson_restic::{Job, Operation, Progress, Report, Series, Summary, VolumeBackup};
 use kelson_state::{BackupTarget, State, TaskRef};
 use tokio::sync::watch;
 use tokio::time::timeout;
@@ -24,6 +24,14 @@ pub(super) async fn run(
 ) -> Result<Option<CompletedBackup>, String> {
     let (series, target) = match &job.work {
         BackupWork::Backup { series, target, .. } => (series, target),
+        BackupWork::LookUp(series) => {
+            let mut list = kernel
+                .operate_on(&job.repository, Operation::List, None)
+                .await?;
+            let last = series.last_backup(&kernel.state(), &job.repository, &list.items);
+            // An unreadable snapshot may be the newest.
+            return list.errors.pop().map_or(Ok(last), Err);
+        }
         BackupWork::Maintain(operation) => {
             return kernel
                 .operate_on(&job.repository, operation.clone(), None)
@@ -62,7 +70,7 @@ async fn back_up(
         let access = kernel.control_plane_access(&series.object).await?;
         let saved = control_plane::back_up(kernel, &access, series, progress).await;
         return Ok((
-            saved.map_err(|it| kernel.on_member(it))?,
+            saved.map_err(|it| kernel.on_member(access.explain_denial(it)))?,
             BackupMethod::Snapshot,
         ));
     }

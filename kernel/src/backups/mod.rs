@@ -9,6 +9,8 @@ mod controller;
 mod jobs;
 mod planner;
 mod repositories;
+mod restored;
 
 pub(crate) use controller::run_backups;
 pub use planner::{BackupJob, BackupPlanner, BackupWork};
+pub use restored::RestoredSeries;

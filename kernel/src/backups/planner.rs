@@ -12,7 +12,7 @@ use kelson_model::backup_schedule::Schedule;
 use kelson_model::backup_spec::Retention;
 use kelson_model::backup_status::{BackupProgress, BackupStatus, CompletedBackup};
 use kelson_model::cluster::CLUSTER;
-use kelson_model::id::{AgentId, Index};
+use kelson_model::id::{AgentId, Index, VolumeId};
 use kelson_model::object::ObjectKey;
 use kelson_model::text;
 use kelson_model::time::WallTime;
@@ -23,6 +23,7 @@ use kelson_state::{BackupTarget, State};
 
 use super::jobs::choose_source;
 use super::repositories::{agents_for, store_key};
+use super::restored::{RestoredSeries, Restores, completed_restores};
 
 const MINUTE: u64 = 60_000;
 const HOUR: u64 = 60 * MINUTE;
@@ -66,6 +67,8 @@ pub enum BackupWork {
         /// The cluster's newest secret key.
         key: String,
     },
+    /// Finds the last backup of a series in the store.
+    LookUp(RestoredSeries),
     /// Probes, expires or scrubs.
     Maintain(Operation),
 }
@@ -77,6 +80,7 @@ type Settings = [Option<u64>; 2];
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 enum Subject {
     Series(SeriesName),
+    LookUp(SeriesName),
     Repository,
     Scrub,
 }
@@ -87,6 +91,7 @@ impl BackupJob {
             BackupWork::Backup { name, series, .. } => {
                 (series.object.clone(), Subject::Series(name.clone()))
             }
+            BackupWork::LookUp(it) => (it.object.clone(), Subject::LookUp(it.name.clone())),
             BackupWork::Maintain(Operation::Scrub(_)) => (self.repository.clone(), Subject::Scrub),
             BackupWork::Maintain(_) => (self.repository.clone(), Subject::Repository),
         }
@@ -123,6 +128,8 @@ pub struct BackupPlanner {
     probed: BTreeMap<ObjectKey, Settings>,
     /// The series that have had a backup since their retention ran, by repository.
     expiring: BTreeMap<ObjectKey, Vec<Series>>,
+    /// The restored volumes whose last backup has been looked up.
+    looked_up: BTreeSet<VolumeId>,
 }
 
 /// Jobs, each with the time that orders it.
@@ -160,6 +167,8 @@ impl BackupPlanner {
         self.retries.retain(|it, _| owners.contains(&it.0));
         self.probed.retain(|it, _| repositories.contains_key(it));
         self.expiring.retain(|it, _| repositories.contains_key(it));
+        let restores = completed_restores(state);
+        self.looked_up.retain(|it| restores.contains_key(it));
         for owner in owners {
             let mut record = self.records.remove(owner).unwrap_or_default();
             match repositories.get(owner) {
@@ -172,7 +181,7 @@ impl BackupPlanner {
                 ),
                 None => record.repository = RepositoryStatus::default(),
             }
-            self.plan_series(state, now, (owner, key), &mut record, &mut queue);
+            self.plan_series(state, now, (owner, key), &restores, &mut record, &mut queue);
             if record != BackupRecord::default() {
                 self.records.insert(owner.clone(), record);
             }
@@ -189,6 +198,7 @@ impl BackupPlanner {
         state: &State,
         now: WallTime,
         (owner, key): (&ObjectKey, &str),
+        restores: &Restores<'_>,
         record: &mut BackupRecord,
         queue: &mut Queue,
     ) {
@@ -202,6 +212,12 @@ impl BackupPlanner {
             let mut status = refreshed(known.get(&name), (owner, &name), &target, now);
             if target.volumes.iter().any(|it| state.is_backup_held(it)) && status.paused.is_none() {
                 status.paused = Some("it is being moved or restored".to_owned());
+            }
+            if let Some(series) = RestoredSeries::find(restores, &status, &target)
+                && !self.looked_up.contains(&series.volume)
+            {
+                let job = job_for(state, (owner, &status.store), BackupWork::LookUp(series));
+                queue.extend((!self.is_backing_off(&job, now)).then_some((now, job)));
             }
             // An older backup cannot decrypt the secrets that use a newer key.
             if owner.kind == CLUSTER && record.repository.key != key {
@@ -329,26 +345,30 @@ impl BackupPlanner {
     }
 
     fn status_of(&mut self, job: &BackupJob) -> Option<&mut BackupStatus> {
-        let BackupWork::Backup {
-            name,
-            series,
-            target,
-            ..
-        } = &job.work
-        else {
-            return None;
+        let (object, name, store) = match &job.work {
+            BackupWork::Backup {
+                name,
+                series,
+                target,
+                ..
+            } => (&series.object, name, &target.spec.store),
+            BackupWork::LookUp(it) => (&it.object, &it.name, &job.repository.name),
+            BackupWork::Maintain(_) => return None,
         };
         self.records
-            .get_mut(&series.object)?
+            .get_mut(object)?
             .series
             .get_mut(name)
-            .filter(|it| it.store == target.spec.store)
+            .filter(|it| it.store == *store)
     }
 
     /// Notes how far a backup is. Returns `false` if its series was removed or its store changed.
     pub fn set_progress(&mut self, job: &BackupJob, progress: BackupProgress) -> bool {
-        let noted = self.status_of(job).map(|it| it.running = Some(progress));
-        noted.is_some() || matches!(job.work, BackupWork::Maintain(_))
+        !matches!(job.work, BackupWork::Backup { .. })
+            || self
+                .status_of(job)
+                .map(|it| it.running = Some(progress))
+                .is_some()
     }
 
     /// Takes the result of a job.
@@ -361,6 +381,17 @@ impl BackupPlanner {
         self.running.retain(|it| it.repository != job.repository);
         let error = result.as_ref().err().map(|it| text::message(it));
         self.schedule_retry(job, error.is_some(), now);
+        if let (BackupWork::LookUp(series), Ok(found)) = (&job.work, &result) {
+            self.looked_up.insert(series.volume);
+            if let Some((status, found)) = self.status_of(job).zip(found.as_ref())
+                && status
+                    .last
+                    .as_ref()
+                    .is_none_or(|it| it.id != found.id && it.time < found.time)
+            {
+                status.last = Some(found.clone());
+            }
+        }
         if let BackupWork::Backup { request, .. } = &job.work
             && let Some(status) = self.status_of(job)
         {
@@ -380,7 +411,7 @@ impl BackupPlanner {
         };
         let expiring = self.expiring.entry(job.repository.clone()).or_default();
         match (&job.work, error) {
-            (BackupWork::Backup { .. }, Some(_)) => {}
+            (BackupWork::Backup { .. }, Some(_)) | (BackupWork::LookUp(_), _) => {}
             (BackupWork::Maintain(Operation::Scrub(_)), Some(error)) => {
                 repository.scrub_error = Some(format!("the daily scrub failed: {error}"));
             }

@@ -194,7 +194,7 @@ impl Kernel {
             }
             let access = self.control_plane_access(owner).await?;
             let done = Repository::execute(&access, &self.backup_directory(), &operation).await;
-            done.map_err(|it| self.on_member(it))
+            done.map_err(|it| self.on_member(access.explain_denial(it)))
         };
         let silent = |_| {
             Error::new(
@@ -252,6 +252,7 @@ impl Kernel {
         mut receive: impl FnMut(Report),
     ) -> Result<(), Error> {
         let broken = |error: kelson_proto::StreamError| Error::failed(error.message);
+        let (Job::Backup(access, _) | Job::Run(access, _)) = job;
         let job = serde_json::to_vec(job).map_err(Error::failed)?.into();
         let stream = self
             .open_stream(agent, Request::Backup(BackupRequest { job }))
@@ -259,7 +260,7 @@ impl Kernel {
             .map_err(broken)?;
         while let Some(message) = stream.recv().await.map_err(broken)? {
             match serde_json::from_slice(&message).map_err(Error::failed)? {
-                Report::Failed(error) => return Err(error),
+                Report::Failed(error) => return Err(access.explain_denial(error)),
                 last @ (Report::Done | Report::Saved(_)) => {
                     receive(last);
                     return Ok(());

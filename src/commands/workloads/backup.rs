@@ -167,10 +167,9 @@ async fn answered(client: &Client, key: &ObjectKey, request: Index) -> Result<Ve
 }
 
 fn show(context: &Context, rows: Vec<BackupStatus>, is_result: bool) -> Result<Exit> {
-    let is_all_skipped = is_result && rows.iter().all(|it| it.paused.is_some());
     let problems = Vec::from_iter(rows.iter().filter_map(|row| {
         let what = match (&row.paused, &row.error) {
-            (Some(why), _) if is_all_skipped => format!("was skipped: {why}"),
+            (Some(why), _) if is_result => format!("was skipped: {why}"),
             (_, Some(error)) => format!("failed: {error}"),
             _ if row.late => "is late".to_owned(),
             _ => return None,

@@ -3,13 +3,15 @@
 use anyhow::Result;
 use clap::{Args, Subcommand};
 use kelson_api_client::Client;
+use kelson_model::backup_status::{BackupStatus, describe_age};
 use kelson_model::id::VolumeId;
 use kelson_model::report::ObjectStatus;
 use kelson_model::request::{DeleteVolume, Request};
 use kelson_model::view::{List, VolumeResult, VolumeView};
 use kelson_model::volume::{VolumeRole, VolumeState};
+use kelson_node_lifecycle::renewal::now as wall;
 
-use super::transfers;
+use super::{backup, transfers};
 use crate::commands::options::stale::Freshness;
 use crate::commands::options::target::{scope, status};
 use crate::context::Context;
@@ -105,7 +107,14 @@ async fn delete(client: &Client, context: &Context, id: VolumeId, yes: bool) -> 
     };
     let is_owned = volume.orphaned_at.is_none();
     if is_owned {
-        eprint_line(&data_loss_warning(volume));
+        // An older cluster lacks the route, and the warning then says nothing of backups.
+        let statuses = backup::statuses(client, Some(&volume.object.namespace)).await;
+        let series = statuses.iter().flatten().find(|it| {
+            it.object == volume.object
+                && it.volume == volume.name
+                && it.slot.is_none_or(|slot| slot == volume.slot)
+        });
+        eprint_line(&data_loss_warning(volume, series));
     }
     let done = !is_owned || yes;
     if done {
@@ -137,15 +146,23 @@ async fn delete(client: &Client, context: &Context, id: VolumeId, yes: bool) -> 
 }
 
 /// Describes what deleting an owned volume destroys.
-fn data_loss_warning(volume: &VolumeView) -> String {
+fn data_loss_warning(volume: &VolumeView, series: Option<&BackupStatus>) -> String {
     let (id, slot) = (&volume.id, volume.slot);
     let size = volume.size.humanize();
     if volume.role == VolumeRole::Standby {
         return format!("{id} is being filled. Deleting it cancels its move or restore.");
     }
+    let age = series.map_or(String::new(), |it| {
+        format!(" ({})", describe_age([it], wall()))
+    });
+    let next = match series.map(|it| it.last.is_some()) {
+        None => "restarts empty",
+        Some(true) => "waits for `kelson backup restore` unless a replica has the data",
+        Some(false) => "restarts empty unless its store may have an earlier backup",
+    };
     if volume.object.kind == kelson_model::volume::VOLUME {
         return sanitize(&format!(
-            "{id} ({size}) is the data of {}. All of it will be lost, and every task that mounts it will be stopped.",
+            "{id} ({size}) is the data of {}. All of it will be lost{age}, and every task that mounts it will be stopped.",
             volume.object
         ));
     }
@@ -154,8 +171,8 @@ fn data_loss_warning(volume: &VolumeView) -> String {
         .as_ref()
         .map(|task| format!("; {task} will be stopped"));
     sanitize(&format!(
-        "{id} ({}, {size}) belongs to slot {slot} of {}. All its data will be lost, and the slot \
-         restarts empty, or waits for a restore if it has backups{}.",
+        "{id} ({}, {size}) belongs to slot {slot} of {}. All its data will be lost{age}, and the \
+         slot {next}{}.",
         volume.name,
         volume.object,
         ends.unwrap_or_default()
@@ -256,8 +273,8 @@ vol_2  data  db.1  shop       10Gi  agt_2  ready  0s   0s        node-2
     #[test]
     fn deleting_an_owned_volume_warns_of_the_data_loss() {
         assert_eq!(
-            data_loss_warning(&volume("vol_1", Some("tsk_7"), None)),
-            "vol_1 (data, 10Gi) belongs to slot 1 of Service shop/db. All its data will be lost, and the slot restarts empty, or waits for a restore if it has backups; tsk_7 will be stopped."
+            data_loss_warning(&volume("vol_1", Some("tsk_7"), None), None),
+            "vol_1 (data, 10Gi) belongs to slot 1 of Service shop/db. All its data will be lost, and the slot restarts empty; tsk_7 will be stopped."
         );
     }
 }

@@ -5,8 +5,8 @@ import ssl
 import threading
 import time
 from base64 import b64decode, b64encode
-from collections.abc import Callable
-from contextlib import closing
+from collections.abc import Callable, Iterator
+from contextlib import closing, contextmanager
 from http.client import HTTPException, HTTPSConnection
 from typing import Any
 
@@ -123,6 +123,25 @@ class Etcd:
     def put(self, key: str, value: str, ttl: int = 0) -> None:
         lease = self.call("lease/grant", {"TTL": ttl})["ID"] if ttl else 0
         self.call("kv/put", {"key": encode(PREFIX + key), "value": encode(value), "lease": lease})
+
+    @contextmanager
+    def heartbeat(self, key: str, ttl: int) -> Iterator[None]:
+        """Keeps a key, which expires once the block has ended or this member is lost."""
+        ended = threading.Event()
+
+        def renew() -> None:
+            while not ended.wait(ttl / 6):
+                try:
+                    self.put(key, "alive", ttl)
+                except ERRORS as error:
+                    print(f"cannot renew {key}: {error}")
+
+        self.put(key, "alive", ttl)
+        threading.Thread(target=renew, daemon=True).start()
+        try:
+            yield
+        finally:
+            ended.set()
 
     def delete(self, prefix: str) -> None:
         self.call("kv/deleterange", below(prefix))

@@ -65,16 +65,34 @@ def cluster_keys(
     return {f"{scope(major)}/{key}": value for key, value in keys.items()}
 
 
+def abandon_upgrade(etcd: Etcd, old: int, new: int) -> None:
+    """Resumes Patroni if this member, or a lost one, has paused it for an uncommitted upgrade.
+
+    This and the commit both compare and change the old configuration, so only one succeeds.
+    """
+    key = f"{scope(old)}/config"
+    paused = etcd.get(key)
+    config = json.loads(paused or "{}")
+    member = config.pop("upgrading", None)
+    if not member or (member != MEMBER and etcd.get(f"_signals/alive/{member}")):
+        return
+    if old == new or not etcd.get(f"{scope(new)}/initialize"):
+        resumed = json.dumps(config | {"pause": False})
+        etcd.change_if(key, paused, {key: resumed, "_signals/upgrade": None})
+        print(f"abandoned the major upgrade of {member}, and resumed Patroni")
+
+
 def select_major(etcd: Etcd, installed: list[int]) -> int:
     """The major version to run. The old one serves until the upgrade has been committed."""
     old, new, own = min(installed), max(installed), own_claim().major
+    if UPGRADING.exists():
+        abandon_upgrade(etcd, old, new)
     upgraded = etcd.get(f"{scope(new)}/initialize")
     if UPGRADING.exists():
         if upgraded and upgraded == system_id(UPGRADED):
             require("switch_to", str(UPGRADED))
         elif own == old:
             shutil.rmtree(UPGRADED, ignore_errors=True)
-            etcd.configure(old, {"pause": False})
         UPGRADING.unlink()
     if own > new or (own and own not in installed and not upgraded):
         require("use_major", str(own))

@@ -1,5 +1,6 @@
 """The main process of a member. It runs Patroni, which alone decides on roles."""
 
+import json
 import os
 import re
 import signal
@@ -19,6 +20,8 @@ from settings import ENV, MEMBER, PGDATA, TASK, OperationError, require, scope, 
 
 # Seconds without streaming or replay after which a standby checks whether it can still catch up.
 STALLED_AFTER = 20
+# Seconds without a heartbeat of an upgrading primary after which the standbys resume Patroni.
+UPGRADE_TTL = 30
 
 
 class Server:
@@ -103,9 +106,12 @@ class Server:
             self.stop()
         elif signals.get("upgrade") == MEMBER:
             try:
-                self.upgrade()
+                with self.etcd.heartbeat(f"_signals/alive/{MEMBER}", UPGRADE_TTL):
+                    self.upgrade()
             finally:
                 self.etcd.delete("_signals/upgrade")
+        else:
+            formation.abandon_upgrade(self.etcd, self.major, max(self.installed))
 
     def upgrade(self) -> None:
         """Upgrades a copy. The next start completes or abandons that, also after a crash."""
@@ -115,7 +121,7 @@ class Server:
         settings.output("sync", settings.VOLUME)
         try:
             # The standbys keep serving reads, and none is promoted.
-            paused = self.etcd.configure(self.major, {"pause": True})
+            paused = self.etcd.configure(self.major, {"pause": True, "upgrading": MEMBER})
             wait_for(
                 "all members to pause",
                 lambda: all(it.get("pause") for it in self.etcd.members(self.major).values()),
@@ -127,7 +133,9 @@ class Server:
         if is_leader and script("upgrade"):
             system = settings.system_id(formation.UPGRADED)
             keys = formation.cluster_keys(max(self.installed), system, self.shared, [MEMBER])
-            self.etcd.change_if(f"{scope(self.major)}/config", paused, keys)
+            config = f"{scope(self.major)}/config"
+            keys[config] = json.dumps(json.loads(paused) | {"upgraded_to": system})
+            self.etcd.change_if(config, paused, keys)
 
     def repair_standby(self) -> None:
         """Copies the primary again if it has removed WAL that this standby needs."""
