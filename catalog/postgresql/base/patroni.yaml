@@ -44,6 +44,7 @@ x-patroni: &patroni
     - {path: cluster/clients.py, source: ./cluster/clients.py}
     - {path: cluster/formation.py, source: ./cluster/formation.py}
     - {path: cluster/monitor.py, source: ./cluster/monitor.py}
+    - {path: cluster/reachability.py, source: ./cluster/reachability.py}
     - {path: cluster/server.py, source: ./cluster/server.py}
     - {path: cluster/settings.py, source: ./cluster/settings.py}
     - {path: cluster/tasks.py, source: ./cluster/tasks.py}

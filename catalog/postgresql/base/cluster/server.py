@@ -9,10 +9,12 @@ import sys
 import threading
 import time
 from contextlib import suppress
+from functools import partial
 from pathlib import Path
 
 import archive
 import formation
+import reachability
 import settings
 from clients import ERRORS, Etcd, sql, wait_for
 from monitor import Monitor
@@ -92,8 +94,9 @@ class Server:
             subprocess.call(["pg_ctl", "stop", "--mode=fast", "--timeout=86400"])
 
     def follow_signals(self, patroni: "subprocess.Popen[bytes]") -> None:
-        """Acts on the requests of tasks.py."""
+        """Acts on the requests of tasks.py and of other members."""
         signals = self.etcd.read("_signals/")
+        reachability.step_down_if_unreachable(signals)
         is_preferred = signals.get("prefer") == MEMBER
         # Until Patroni has started PostgreSQL, it may lack its signal handler.
         if is_preferred != self.is_preferred and (PGDATA / "postmaster.pid").exists():
@@ -172,6 +175,8 @@ def main() -> None:
     except OperationError as error:
         sys.exit(str(error))
     threading.Thread(target=server.monitor.serve_forever, daemon=True).start()
+    watch = partial(reachability.watch_primary, lambda: server.major)
+    threading.Thread(target=watch, daemon=True).start()
     if ENV["ARCHIVE_URL"]:
         threading.Thread(target=server.monitor.backups.run, daemon=True).start()
     try:
