@@ -24,7 +24,9 @@ pub(crate) struct DatabaseLog {
     allowed: Vec<Range<Instant>>,
     /// When acknowledged writes may be lost.
     at_risk: Vec<Range<Instant>>,
-    may_switch_over: bool,
+    /// How many switchovers this episode may have.
+    switchovers: usize,
+    is_draining: bool,
     /// Writes that earlier episodes have lost.
     lost: BTreeSet<u64>,
     judged: Instant,
@@ -40,8 +42,43 @@ impl DatabaseLog {
             client: Client::start(cluster.ingresses(), database.name, WRITE_INTERVAL),
             allowed: Vec::new(),
             at_risk: Vec::new(),
-            may_switch_over: false,
+            switchovers: 0,
+            is_draining: false,
             lost: BTreeSet::new(),
+        })
+    }
+
+    /// Moves PostgreSQL's primary to one of these hosts, and returns it. They may have no member.
+    pub(crate) fn move_primary(
+        &mut self,
+        cluster: &Cluster,
+        hosts: &[usize],
+    ) -> Result<Option<usize>> {
+        if hosts.contains(&self.primary) {
+            return Ok(Some(self.primary));
+        }
+        let members = self.database.members(cluster)?;
+        let Some((host, member)) = members.iter().find(|it| hosts.contains(&it.0)) else {
+            return Ok(None);
+        };
+        let name = self.database.name;
+        let request = serde_json::json!({"name": name, "member": member["name"]}).to_string();
+        cluster
+            .cli
+            .ok(&["framework", "call", "stateful", "promote", &request])?;
+        self.switchovers += 1;
+        eventually("both standbys follow the new primary", || {
+            self.primary = self.database.primary(cluster)?;
+            ensure!(self.primary == *host, "it is not promoted");
+            let list =
+                cluster
+                    .cli
+                    .ok(&["exec", name, "--", "bash", "patroni.sh", "ctl", "list"])?;
+            ensure!(
+                list.matches("Quorum Standby | streaming").count() == 2,
+                "{list}"
+            );
+            Ok(Some(*host))
         })
     }
 
@@ -55,10 +92,15 @@ impl DatabaseLog {
         let end = match fault.impact {
             Impact::Unaffected => return Ok(()),
             Impact::Switchover => {
-                self.may_switch_over = true;
+                self.switchovers += 1;
+                self.is_draining = true;
                 return Ok(());
             }
-            Impact::Failover => since + failover,
+            Impact::Failover => {
+                // The member on the drained node can win, and then hands over again.
+                self.switchovers += usize::from(self.is_draining);
+                since + failover
+            }
             Impact::Restart => Instant::now() + bounds::POWER_RETURNS.read()? + failover,
         };
         self.allowed.push(since..end);
@@ -84,8 +126,8 @@ impl DatabaseLog {
         let (name, pause) = (self.database.package, longest_pause(&answers));
         println!("  {name}: at most {pause:.1?} between acknowledged writes");
         let mut allowed = std::mem::take(&mut self.allowed);
-        if std::mem::take(&mut self.may_switch_over) {
-            // It happens once, at some time during the drain.
+        self.is_draining = false;
+        for _ in 0..std::mem::take(&mut self.switchovers) {
             let unexplained = |it: &&Answer| it.error.is_some() && !it.overlaps(&allowed);
             if let Some(first) = answers.iter().find(unexplained) {
                 allowed.push(first.sent..first.sent + bounds::SWITCHOVER.read()?);

@@ -87,21 +87,28 @@ impl Database {
         cluster.repo.commit(self.package).map(drop)
     }
 
-    /// The host of its primary.
-    pub(crate) fn primary(&self, cluster: &Cluster) -> Result<usize> {
+    /// The members that run, with their hosts.
+    pub(crate) fn members(&self, cluster: &Cluster) -> Result<Vec<(usize, serde_json::Value)>> {
         let name = serde_json::json!({"name": self.name}).to_string();
         let members = cluster
             .cli
             .json(&["framework", "query", "stateful", "members", &name])?;
-        let primary = items(&members["items"])
-            .iter()
-            .find(|it| it["role"] == "primary");
-        let endpoints = primary.with_context(|| members.to_string())?["endpoints"].to_string();
-        let host = cluster
-            .hosts
-            .iter()
-            .position(|it| endpoints.contains(&it.address));
-        host.with_context(|| members.to_string())
+        let placed = items(&members["items"]).iter().filter_map(|member| {
+            let endpoints = member["endpoints"].to_string();
+            let host = cluster
+                .hosts
+                .iter()
+                .position(|it| endpoints.contains(&it.address))?;
+            Some((host, member.clone()))
+        });
+        Ok(placed.collect())
+    }
+
+    /// The host of its primary.
+    pub(crate) fn primary(&self, cluster: &Cluster) -> Result<usize> {
+        let members = self.members(cluster)?;
+        let primary = members.iter().find(|it| it.1["role"] == "primary");
+        Ok(primary.with_context(|| format!("{members:?}"))?.0)
     }
 
     pub(crate) fn stored(&self, cluster: &Cluster) -> Result<Vec<u64>> {

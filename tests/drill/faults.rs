@@ -384,7 +384,17 @@ impl Drill {
     }
 
     fn change_firewall(&mut self, user: u32, rules: &str) -> Result<Active> {
-        let node = self.web_node(|it| it.user == user)?;
+        // Behind a firewall that stays broken, PostgreSQL's primary still reaches etcd.
+        let (cluster, spared) = (&self.cluster, self.application.database);
+        let hosts =
+            Vec::from_iter(AGENTS.filter(|it| *it != spared && cluster.hosts[*it].user == user));
+        let primary = match self.databases.first_mut().filter(|_| user != 0) {
+            Some(postgresql) => postgresql.move_primary(cluster, &hosts)?,
+            None => None,
+        };
+        let name = primary.map(|it| cluster.hosts[it].name.clone());
+        let node = self
+            .web_node(|it| it.user == user && name.as_ref().is_none_or(|name| it.name == *name))?;
         let active = Active::new(Outage::AfterFault(bounds::BROKEN_PATH), 35);
         self.cluster.hosts[node].run(&format!("nft 'add table ip filter; {rules}'"))?;
         let active = active.repaired_by(move |it| {
