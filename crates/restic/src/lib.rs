@@ -9,6 +9,7 @@
 
 mod access;
 mod error;
+mod fstab;
 mod job;
 mod output;
 mod process;

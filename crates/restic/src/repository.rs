@@ -17,6 +17,7 @@ use tokio::time::timeout;
 
 use crate::access::Access;
 use crate::error::{Error, ErrorKind};
+use crate::fstab::missing_mount;
 use crate::job::Operation;
 use crate::output::{Summary, has_vanished, is_absent, is_unmapped_owner};
 use crate::process::{Launcher, Process, STALL_LIMIT, Watch, stalled};
@@ -514,6 +515,14 @@ async fn reach(access: &Access) -> Result<bool, Error> {
             };
             Error::new(kind, format!("{}: {error}", directory.display()))
         };
+        let path = directory.clone();
+        let missing = tokio::task::spawn_blocking(move || missing_mount(&path)).await;
+        if let Some(point) = missing.map_err(Error::failed)? {
+            return Err(unreachable(format!(
+                "{} is in /etc/fstab, but is not mounted",
+                point.display()
+            )));
+        }
         if fs::try_exists(directory.join("config"))
             .await
             .map_err(failed)?

@@ -215,6 +215,41 @@ async fn a_wrong_key_a_missing_mount_and_damage_are_told_apart_and_add_no_backup
 }
 
 #[tokio::test]
+async fn an_unmounted_file_system_of_fstab_is_not_taken_for_a_new_store() {
+    if !containers::enter() {
+        return;
+    }
+    let mut site = Site::new();
+    let run = |words: &[&str]| {
+        let (program, arguments) = words.split_first().unwrap();
+        let mut command = command(program);
+        let status = command.args(arguments).current_dir(site.path("")).status();
+        assert!(status.unwrap().success(), "{words:?}");
+    };
+    let root = site.root.path().display();
+    let table = format!(
+        "#nas:/old {root}/store/shop_data nfs defaults\n\
+         /dev/sdb none swap sw\n\
+         nas:/other {root}/sto nfs defaults\n\
+         nas:/backup\t{root}/store/  nfs nofail 0 0\n"
+    );
+    fs::write(site.path("fstab"), table).unwrap();
+    run(&["mount", "--bind", "fstab", "/etc/fstab"]);
+
+    assert_fails(site.execute(Operation::List).await, ErrorKind::Unreachable);
+    let error = site.open().await.unwrap_err().to_string();
+    assert!(error.contains("store/ is in /etc/fstab"), "{error}");
+
+    // A bind mount has the device number of its parent.
+    run(&["mount", "--bind", "target", "store"]);
+    site.back_up("content").await.unwrap();
+    assert!(site.path("target/shop_data/config").exists());
+    for point in [site.path("store"), "/etc/fstab".into()] {
+        assert!(command("umount").arg(point).status().unwrap().success());
+    }
+}
+
+#[tokio::test]
 async fn a_full_store_and_a_full_target_leave_the_last_backup_intact() {
     if !containers::enter() {
         return;
