@@ -240,6 +240,27 @@ fn a_drain_tries_each_follower_and_then_runs_the_hook_on_another_node() {
 }
 
 #[test]
+fn a_drain_does_not_depose_a_successor_that_only_the_kernel_cannot_reach() {
+    each_way(1, |world| {
+        deploy(world, &spec(false));
+        drain(world, 0);
+        world.go();
+        let hook = task(world, 1, SWITCH);
+        let agent = world.cluster.state.tasks.get(hook).unwrap().agent();
+        report(world, 0, "follower");
+        world.set_agent(agent, AgentState::Unreachable);
+        world.wait(20);
+        assert!(running(world, SWITCH).iter().all(|it| it.1 == hook));
+
+        world.set_agent(agent, AgentState::Ready);
+        report(world, 1, "primary 2");
+        world.wait(20);
+        assert!(running(world, SWITCH).iter().all(|it| it.1 == hook));
+        assert_eq!(subset(world, "primary"), [1]);
+    });
+}
+
+#[test]
 fn an_update_hands_the_role_over_before_it_stops_the_primary() {
     each_way(1, |world| {
         let mut spec = spec(true);

@@ -47,8 +47,18 @@ impl Ledger {
 }
 
 impl ReconcilePass<'_, '_, '_> {
-    /// Starts to move the role off a primary. Returns false if no follower can take it.
+    /// Starts to move the role off a primary. Returns false if no follower can take it, or if it
+    /// has moved already.
     pub(crate) fn hand_over(&mut self, group: &Group, from: u32, failures: usize) -> bool {
+        // It follows a successor whose claim has not arrived, and which a retry would depose.
+        if self
+            .ledger
+            .members
+            .get(&from)
+            .is_some_and(|it| it.is_in_sync)
+        {
+            return false;
+        }
         let members = self.ledger.members.range(self.spec.slots(&group.name));
         let ready =
             members.filter(|(slot, it)| it.is_in_sync && self.stop_reason(group, **slot).is_none());
@@ -93,7 +103,7 @@ impl ReconcilePass<'_, '_, '_> {
             .filter(|_| is_available);
         let (Some(member), Some(task), Some(rules)) = (member, group.switchover(), &group.primary)
         else {
-            return self.abandon_switchover(group, "its server is not running");
+            return self.abandon_switchover(group, "its server is unreachable or not running");
         };
         let record = member.tasks.entry(task.clone()).or_default();
         if let Some(launched) = &mut record.launched {
