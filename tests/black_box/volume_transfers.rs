@@ -129,11 +129,13 @@ fn a_move_and_a_drain_lose_no_acknowledged_write() -> Result<()> {
     let mut site = Site::with_writer()?;
     // The destination has the name of an agent that is gone.
     site.0.kill("two")?;
+    site.until_shown("agents", "unreachable")?;
     site.ok("agents gone two --yes")?;
     fs::rename(site.0.path("two"), site.0.path("gone"))?;
     site.0.restart("two")?;
     site.until_shown("agents", "agt_3")?;
     site.fails("volumes move db --to one", 5, "already on")?;
+    site.fails("volumes move db --to agt_2", 5, "agt_2")?;
     site.ok("volumes move vol_1 --to two --wait")?;
     site.check_writes()?;
     site.data("db", "two")?;

@@ -10,27 +10,16 @@ use crate::context::Context;
 use crate::exit::{Exit, Failure};
 use crate::output::{Output, sanitize};
 
-/// The agent with this ID or unique name.
+/// The agent with this ID or unique name. A node often has the name of the one that it replaces, so
+/// agents that are gone count only if no other matches.
 pub(crate) async fn find_agent(client: &Client, name: &str) -> Result<AgentView, Failure> {
-    find_among(client, name, |_| true).await
-}
-
-/// The same for a destination, which often has the name of the node that it replaces.
-pub(crate) async fn find_destination(client: &Client, name: &str) -> Result<AgentView, Failure> {
-    find_among(client, name, |it| it.state != AgentState::Gone).await
-}
-
-async fn find_among(
-    client: &Client,
-    name: &str,
-    is_eligible: fn(&AgentView) -> bool,
-) -> Result<AgentView, Failure> {
     let list: List<AgentView> = client.get_as("/v1/agents", &[]).await?;
-    let mut found = list
+    let (gone, current): (Vec<_>, Vec<_>) = list
         .items
         .into_iter()
-        .filter(is_eligible)
-        .filter(|it| it.id == name || it.name == name);
+        .filter(|it| it.id == name || it.name == name)
+        .partition(|it| it.state == AgentState::Gone);
+    let mut found = if current.is_empty() { gone } else { current }.into_iter();
     match (found.next(), found.next()) {
         (Some(agent), None) => Ok(agent),
         (Some(_), Some(_)) => {

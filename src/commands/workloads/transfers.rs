@@ -13,7 +13,7 @@ use kelson_model::view::{List, VolumeResult, VolumeView};
 use kelson_model::volume::VolumeState;
 use kelson_model::volume_transfer::{ChangeVolumes, MoveVolume, TransferPhase, TransferView};
 
-use crate::commands::options::agent::find_destination;
+use crate::commands::options::agent::find_agent;
 use crate::commands::options::target::{Target, scope};
 use crate::context::Context;
 use crate::exit::{Exit, Failure};
@@ -89,7 +89,7 @@ pub(super) async fn agent_id(client: &Client, name: Option<&str>) -> Result<Opti
     let Some(name) = name else { return Ok(None) };
     match name.parse() {
         Ok(id) => Ok(Some(id)),
-        Err(_) => Ok(Some(find_destination(client, name).await?.id.parse()?)),
+        Err(_) => Ok(Some(find_agent(client, name).await?.id.parse()?)),
     }
 }
 
