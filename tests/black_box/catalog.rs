@@ -162,6 +162,37 @@ print(json.dumps(demand.report()))
 }
 
 #[test]
+fn a_demoted_postgresql_primary_is_unready_until_it_has_caught_up() {
+    let script = r#"
+import sys
+from unittest.mock import Mock
+sys.modules.update(archive=Mock(), clients=Mock(ERRORS=(OSError,)))
+sys.modules["settings"] = Mock(ENV={"HOST": "127.0.0.1", "PORT_METRICS": 0}, OperationError=OSError)
+import monitor
+server = monitor.Monitor()
+monitor.has_caught_up = lambda member: receiver == 7
+for is_standby, receiver in [(True, 7), (True, None), (False, None), (True, None), (True, 7)]:
+    monitor.sql = lambda *query: [{"is_standby": is_standby, "pid": receiver}]
+    try:
+        server.check_replication()
+        print("ready", end=" ")
+    except OSError:
+        print("unready", end=" ")
+"#;
+    let base = programs::workspace().unwrap().join("catalog/postgresql");
+    let Ok(output) = Command::new("python3")
+        .args(["-B", "-c", script])
+        .current_dir(base.join("base/cluster"))
+        .output()
+    else {
+        skip("the readiness check needs python3");
+        return;
+    };
+    let seen = String::from_utf8_lossy(&output.stdout);
+    assert_eq!(seen, "ready ready ready unready ready ", "{output:?}");
+}
+
+#[test]
 fn spark_is_not_installed_without_a_root_agent() {
     let repo = TestRepo::init().unwrap();
     repo.commit_file("kelson/.keep", "", "start").unwrap();

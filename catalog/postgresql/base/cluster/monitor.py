@@ -84,9 +84,12 @@ class Monitor(socketserver.ThreadingTCPServer):
         query = """select pg_is_in_recovery() as is_standby,
             (select pid from pg_stat_wal_receiver where status = 'streaming')"""
         is_standby, receiver = sql(None, query)[0].values()
+        if not is_standby:
+            # Once demoted, its data may have diverged, and it must catch up before it is ready.
+            self.receiver, self.last_in_sync = None, float("-inf")
+            return
         with suppress(*ERRORS):
-            is_in_sync = receiver and (receiver == self.receiver or has_caught_up(MEMBER))
-            if is_in_sync or not is_standby:
+            if receiver and (receiver == self.receiver or has_caught_up(MEMBER)):
                 self.receiver, self.last_in_sync = receiver, time.monotonic()
         if time.monotonic() - self.last_in_sync > STALE_AFTER:
             raise OperationError("the standby has not caught up")
