@@ -32,6 +32,7 @@ mod filling;
 mod gangs;
 mod pools;
 mod search;
+mod self_anti_affinity;
 mod starvation;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -157,7 +158,8 @@ struct Allocator<'a> {
     tried: BTreeMap<AgentId, AgentCapacity>,
     /// Agents whose capacity is held without an offer.
     held_back: BTreeSet<AgentId>,
-    /// The placements of earlier rows with topology constraints, by workload and template.
+    /// The placements of earlier rows with topology constraints or preferences, by workload and
+    /// template.
     topology_offers: BTreeMap<(WorkloadId, u32), BTreeMap<AgentId, u32>>,
 }
 

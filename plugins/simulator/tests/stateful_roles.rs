@@ -539,18 +539,42 @@ fn two_groups_that_start_together_each_spread_over_the_zones() {
         world,
         &json!({"groups": groups, "tasks": tasks, "plans": [plan]}),
     );
-    let state = &world.cluster.state;
     for template in [0, 1] {
-        let mut zones = Vec::from_iter(running(world, template).iter().map(|it| {
-            let agent = state
-                .agents
-                .get(&state.tasks.get(it.1).unwrap().agent())
-                .unwrap();
-            agent.description.attributes["zone"].clone()
-        }));
-        zones.sort();
-        assert_eq!(zones, ["z0", "z1", "z2"]);
+        assert_eq!(zones(world, template), ["z0", "z1", "z2"]);
     }
+}
+
+fn zones(world: &World, template: u32) -> Vec<String> {
+    let state = &world.cluster.state;
+    let mut zones = Vec::from_iter(running(world, template).iter().map(|it| {
+        let agent = state.tasks.get(it.1).unwrap().agent();
+        state.agents[&agent].description.attributes["zone"].clone()
+    }));
+    zones.sort();
+    zones
+}
+
+/// The deployment of the etcd package.
+#[test]
+fn members_that_start_together_avoid_each_other_and_the_zone_of_a_prepared_volume() {
+    let world = &mut World::new(Way::Warm, 1);
+    with_disks(world, 9);
+    let mut server = server();
+    server["placement"] = json!({"preferences": [{"attribute": "zone", "without": DB}]});
+    let create = json!({"name": "create", "group": "db", "goal": "finish",
+        "run": {"command": "create"}, "volumes": server["volumes"]});
+    let phases = json!([
+        {"name": "create", "group": "db", "only": [0], "tasks": ["create"]},
+        {"name": "start", "group": "db", "tasks": ["server"], "strategy": "parallel"},
+    ]);
+    let spec = json!({"groups": [{"name": "db", "count": 3}], "tasks": [server, create],
+        "plans": [{"name": "deploy", "phases": phases}]});
+    roll_out(world, &spec);
+    let creation = task(world, 0, 1);
+    world.cluster.exit(creation, 0);
+    world.go();
+    world.wait(2);
+    assert_eq!(zones(world, SERVER), ["z0", "z1", "z2"]);
 }
 
 #[test]

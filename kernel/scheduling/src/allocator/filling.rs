@@ -435,7 +435,8 @@ impl<'a> SeatDemands<'a> {
             self.visits += self.pool_visits;
             return;
         }
-        if has_topology_constraints(&allocation.template) {
+        let template = &allocation.template;
+        if has_topology_constraints(template) || !template.placement.preferences.is_empty() {
             let row = (allocation.demand.workload, allocation.demand.template);
             let known = allocator.topology_offers.entry(row).or_default();
             for (agent, count) in &allocation.allocated {

@@ -24,6 +24,7 @@ use kelson_state::placement::{
 use super::Declines;
 use super::capacity_index::CapacityIndex;
 use super::pools::{PoolId, Pools};
+use super::self_anti_affinity::SelfAntiAffinity;
 
 /// The minimum number of agents over which a workload is spread, if possible. One task per agent
 /// would cost the kernel, the network and the agents a message for each task.
@@ -106,6 +107,8 @@ pub(super) struct Search {
     /// The index's change counter when the traversal last started.
     changes: u64,
     lanes: Option<Lanes>,
+    /// Places the first tasks, while there are unoccupied attribute values.
+    anti_affinity: Option<SelfAntiAffinity>,
     domains: TopologyConstraints,
     /// Agents that may refuse a task again, used only as a last resort.
     suspect: Vec<AgentId>,
@@ -192,7 +195,9 @@ impl Search {
             Some((first, then, agent, count))
         });
         let reserving = reserving.collect();
+        let may_prefer = lanes.is_none() && !context.is_remainder;
         Self {
+            anti_affinity: may_prefer.then(|| SelfAntiAffinity::new(context)).flatten(),
             share,
             begun: None,
             at: None,
@@ -303,8 +308,22 @@ impl Search {
         None
     }
 
+    /// Places one task where it meets a preference against the workload's own tasks.
+    fn next_unoccupied(&mut self, context: &SearchContext<'_>) -> Option<(AgentId, u32)> {
+        let mut preferences = self.anti_affinity.take()?;
+        let agent = preferences.take(context.state, |it| self.count_on(context, it, 1) > 0)?;
+        self.anti_affinity = Some(preferences);
+        self.visited.insert(agent);
+        self.enqueue(1, agent);
+        Some((agent, 1))
+    }
+
     fn next_spread(&mut self, context: &SearchContext<'_>, max: u32) -> Option<(AgentId, u32)> {
-        if let Some(found) = self.next_reserving(context, max) {
+        let reserved = self.next_reserving(context, max);
+        if let Some((preferences, (agent, _))) = self.anti_affinity.as_mut().zip(reserved) {
+            preferences.occupy(context.state, agent);
+        }
+        if let Some(found) = reserved.or_else(|| self.next_unoccupied(context)) {
             return Some(found);
         }
         if let Some((count, agent)) = self.begun.take() {
@@ -367,6 +386,12 @@ impl Search {
     }
 
     fn next_packed(&mut self, context: &SearchContext<'_>, max: u32) -> Option<(AgentId, u32)> {
+        if self.reserving.is_empty()
+            && let Some(found) = self.next_unoccupied(context)
+        {
+            return Some(found);
+        }
+        self.anti_affinity = None;
         loop {
             while let Some(agent) = self.next_to_pack(context) {
                 let count = self.count_on(context, agent, max);

@@ -458,6 +458,22 @@ fn preferences_count_in_their_order_and_forbid_nothing() {
 }
 
 #[test]
+fn tasks_that_prefer_to_be_apart_avoid_those_offered_with_them() {
+    let zones = ["a", "a", "b", "b", "c"];
+    let apart = json!({"attribute": "zone", "without": "Service/web"});
+    let offers =
+        |count, preferences: Value| offers_for(&zones, count, json!({"preferences": preferences}));
+    assert_eq!(offers(3, json!([apart])), [(0, 1), (2, 1), (4, 1)]);
+    assert_eq!(
+        offers(20, json!([apart])),
+        [0, 1, 2, 3, 4].map(|it| (it, 4))
+    );
+    let in_b = json!({"attribute": "zone", "is": "b"});
+    assert_eq!(offers(2, json!([in_b, apart])), [(2, 1), (3, 1)]);
+    assert_eq!(offers(2, json!([apart, in_b])), [(0, 1), (2, 1)]);
+}
+
+#[test]
 fn however_many_ask_for_different_agents_each_gets_all_that_it_wants() {
     let mut leader = Leader::new();
     for _ in 0..140 {
