@@ -12,7 +12,7 @@ use kelson_model::id::TaskId;
 use kelson_model::object::ObjectKey;
 use kelson_shim::proc;
 use kelson_telemetry::history::{
-    self, Sample, Series, Store, Version, ended_step, until_next_step,
+    self, Sample, Series, Store, ended_step, fingerprint, until_next_step,
 };
 use kelson_telemetry::{Usage, unix_time};
 use tokio::sync::{mpsc, oneshot};
@@ -128,7 +128,7 @@ impl Sampler {
 
     fn measure(&mut self, tasks: &[LiveTask]) -> Vec<(Series, Sample)> {
         let mut known = std::mem::take(&mut self.tasks);
-        let mut versions = BTreeMap::<Version, Usage>::new();
+        let mut templates = BTreeMap::<Series, Usage>::new();
         for task in tasks {
             let (order, before) = (&task.order, known.remove(&task.task));
             let Some((pid, namespace)) = task.pid.zip(order.namespace.parse().ok()) else {
@@ -147,8 +147,9 @@ impl Sampler {
                 at_ms,
             });
             let key = ObjectKey::new(&order.kind, namespace, &order.workload);
-            versions
-                .entry((key, order.workload_generation))
+            let version = (key, order.workload_generation);
+            templates
+                .entry(Series::Template(version, fingerprint(&order.template)))
                 .or_default()
                 .add(&Usage {
                     count: 1,
@@ -158,9 +159,9 @@ impl Sampler {
                     disk_bytes: 0,
                 });
         }
-        versions
+        templates
             .into_iter()
-            .map(|(version, usage)| (Series::Tasks(version), usage.into()))
+            .map(|(series, usage)| (series, usage.into()))
             .collect()
     }
 }

@@ -3,6 +3,7 @@
 //! *Guarantees:* recording never blocks a loop for long. Untrusted clients cannot choose label
 //! values, so cardinality is bounded. *Caveats:* counters reset when the process restarts.
 
+mod autoscaler;
 mod backups;
 mod log_sinks;
 mod sources;
@@ -26,6 +27,7 @@ use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::metrics::histogram::{Histogram, exponential_buckets};
 use prometheus_client::registry::{Metric, Registry};
 
+use self::autoscaler::AutoscalerMetrics;
 use self::log_sinks::LogSinks;
 use self::sources::Fetches;
 use kelson_kernel_raft::{Member, WriteObserver};
@@ -61,6 +63,7 @@ impl Default for Metrics {
                 registry,
                 instruments,
                 gauges,
+                autoscaler: AutoscalerMetrics::default(),
                 log_sinks: LogSinks::default(),
                 fetches: Fetches::default(),
             }),
@@ -86,6 +89,7 @@ struct Inner {
     gauges: Gauges,
     fetches: Fetches,
     log_sinks: LogSinks,
+    autoscaler: AutoscalerMetrics,
 }
 
 /// Counters and histograms, updated as events occur.
@@ -336,6 +340,10 @@ impl Metrics {
         &self.inner.fetches
     }
 
+    pub(crate) fn autoscaler(&self) -> &AutoscalerMetrics {
+        &self.inner.autoscaler
+    }
+
     pub(crate) fn log_sinks(&self) -> &LogSinks {
         &self.inner.log_sinks
     }
@@ -350,6 +358,7 @@ impl Metrics {
             .and_then(|()| text::encode_registry(&mut page, &backups::read(&scrape.state)))
             .and_then(|()| text::encode_registry(&mut page, &self.log_sinks().read()))
             .and_then(|()| text::encode_registry(&mut page, &workloads::read(&scrape.state)))
+            .and_then(|()| text::encode_registry(&mut page, &self.autoscaler().read(&scrape.state)))
             .and_then(|()| text::encode(&mut page, &sources::read(scrape, self.fetches())));
         if let Err(error) = written {
             tracing::error!(%error, "cannot encode the metrics");

@@ -24,7 +24,8 @@ use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Code, Status, Streaming};
 
 use crate::sessions::{commit, done, launch, template};
-use crate::support::trio::{DEADLINE, Start, leader};
+use crate::support::talker::{self, Talker};
+use crate::support::trio::{DEADLINE, Start, leader, until};
 use crate::support::{self, NoHost, session};
 
 const AGENT: AgentId = AgentId(1);
@@ -38,7 +39,7 @@ fn name(name: &str) -> ScopedName {
 
 fn request(interest: &Interest) -> v1::DiscoveryRequest {
     v1::DiscoveryRequest {
-        agent: 0,
+        agent: AGENT.0,
         host: "here".to_owned(),
         interest: serde_json::to_vec(interest).unwrap().into(),
     }
@@ -65,6 +66,7 @@ impl Watcher {
             services,
             is_ingress: false,
             wants_nodes: false,
+            reports_load: true,
             acknowledges,
         }))
         .await
@@ -512,4 +514,58 @@ async fn a_segmented_node_is_no_peer() {
         let changes = watcher.until(|_| true).await;
         assert!(matches!(&changes[..], [Change::Peers(it)] if it.nodes.len() == left));
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_held_request_wakes_its_service_through_a_follower_and_after_a_leader_change() {
+    let start = Start {
+        lease: DEADLINE,
+        host: Arc::new(|| Arc::new(Talker::default())),
+    };
+    let mut peers = Vec::from(start.trio().await);
+    let first = peers.remove(leader(&peers).await);
+    let pools = talker::framework(&first.kernel, "pools", "autoscale Pool 1", json!({})).await;
+    talker::accept(&first.kernel, vec![pools]).await;
+    until("the kind is installed", async || {
+        let state = first.kernel.state();
+        state.cluster_version >= 4 && state.kinds().any(|it| it == "Pool")
+    })
+    .await;
+    let key = talker::key("Pool", "web");
+    let mut pool = talker::workload(key.clone());
+    let mut spec = pool.spec.value();
+    spec["instances"] = json!(0);
+    spec["autoscale"] = json!({"min": 0, "max": 1, "concurrency": 1, "scaleDownAfter": "1s"});
+    spec["ports"] = json!([{"name": "http", "servicePort": 80}]);
+    pool.spec = spec.into();
+    talker::accept(&first.kernel, vec![pool]).await;
+    register(&first.kernel, 1, "127.0.0.1").await;
+    let proxy = RecordProxy {
+        agent: AGENT,
+        incarnation: 1,
+        report: Default::default(),
+    };
+    done(&first.kernel, Command::RecordProxy(proxy)).await;
+
+    let mut watcher = Watcher::open(&peers[0].address, Vec::new()).await.unwrap();
+    let snapshot = watcher.snapshot().await;
+    assert!(
+        matches!(&snapshot[1], Change::PutService(web) if web.virtual_ip.is_some() && web.autoscaled.as_ref().unwrap().ports[0].service == Some(80))
+    );
+    let held = json!({"service": ScopedName::from_key(&key), "total": {"inFlight": 1}, "held": 1, "tasks": []});
+    let report_until = async |is_idle: bool| {
+        let report =
+            json!({"windowMillis": 1, "services": Vec::from_iter((!is_idle).then_some(&held))});
+        let report = Interest::Load(serde_json::from_value(report).unwrap());
+        until("the count follows the load", async || {
+            watcher.up.send(request(&report)).await.unwrap();
+            peers[0].kernel.state().objects[&key].is_idle() == is_idle
+        })
+        .await;
+    };
+    report_until(false).await;
+    // This needs the follower's list of reporters.
+    report_until(true).await;
+    first.stop().await;
+    report_until(false).await;
 }

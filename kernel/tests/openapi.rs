@@ -45,6 +45,7 @@ async fn reads_accept_their_documented_parameters_and_match_their_schemas() {
             ("namespace", _) => key.namespace.as_str(),
             ("task", _) => "tsk_1",
             ("role", _) => "reader",
+            ("min_history", _) => "1h",
             (_, "integer") => "1",
             (_, "boolean") => "false",
             _ => "x",

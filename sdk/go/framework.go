@@ -45,6 +45,8 @@ type Kind struct {
 	KeptForm uint32
 	// RestartsInPlace has agents restart its failed tasks, even without a control plane.
 	RestartsInPlace bool
+	// Autoscales lets manifests have autoscale, which then sets the field that Count names.
+	Autoscales bool
 }
 
 // Spec is the specification of a kind: a struct whose fields stand beside those of a task template
@@ -115,6 +117,9 @@ func (k Kind) describe() (object, error) {
 	}
 	if k.RestartsInPlace {
 		schema["x-kelson-restart-in-place"] = true
+	}
+	if k.Autoscales {
+		schema["x-kelson-autoscale"] = true
 	}
 	if k.PerAgent {
 		schema["x-kelson-per-agent"] = true

@@ -218,7 +218,8 @@ func (t *turn) readRefusals() []Refusal {
 // readSpec makes sure that a record has its newest specification.
 func (t *turn) readSpec(r *record) error {
 	generation := t.cluster.versions.Generation[r.row]
-	if r.spec != nil && r.specGeneration == generation {
+	// An autoscaled count changes within a generation.
+	if r.spec != nil && r.specGeneration == generation && !t.framework.Kinds[r.kind].Autoscales {
 		return nil
 	}
 	t.rows += rowsOfASpec

@@ -378,6 +378,11 @@ fn every_command_of_the_page_about_jobs_works() {
 }
 
 #[test]
+fn every_command_of_the_page_about_autoscaling_works() {
+    follow("docs/guides/autoscaling.md");
+}
+
+#[test]
 fn every_command_of_the_page_about_daemons_works() {
     follow("docs/guides/daemons.md");
 }

@@ -9,7 +9,9 @@
 mod access;
 mod alerts;
 mod archives;
+mod autoscale;
 mod backups;
+mod canary_analysis;
 mod catalog;
 mod cluster;
 mod cluster_config;

@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::sync::{Arc, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard, Weak};
 
-use kelson_model::discovery::{Change, Interest, ScopedName};
+use kelson_model::discovery::{Change, Interest, ScopedName, Service};
 use kelson_model::policy_check::PolicyChange;
 use kelson_model::route::RouteSpec;
 use kelson_model::task_network::is_valid_alias;
@@ -16,6 +16,8 @@ use tokio::time::{Instant, timeout_at};
 use crate::contents::Contents;
 use crate::ejections::{Ejection, Ejections};
 use crate::entry::Entry;
+use crate::hold_policy::{self, Caller};
+use crate::load::{LoadMeters, ServiceMeter};
 use crate::roles::KnownClaims;
 use crate::subscriptions::Subscriptions;
 use crate::task_network::{TaskNetwork, TunnelState};
@@ -30,6 +32,7 @@ struct Shared {
     state: RwLock<State>,
     applied: Notify,
     subscribed: Notify,
+    load: Arc<LoadMeters>,
 }
 
 #[derive(Debug, Default)]
@@ -135,10 +138,32 @@ impl Catalog {
         }
         for name in &changed.services {
             state.contents.elect(name, state.claims.get(name));
+            self.0
+                .load
+                .update(name, || state.contents.is_autoscaled(name));
         }
         state.announce(&changed);
         drop(guard);
         self.0.applied.notify_waiters();
+    }
+
+    /// Returns the meters of this node.
+    pub fn load(&self) -> &LoadMeters {
+        &self.0.load
+    }
+
+    /// Returns the meter of a service, which need not exist.
+    pub fn meter(&self, name: &ScopedName) -> Arc<ServiceMeter> {
+        let state = self.read();
+        self.0.load.meter(name, state.contents.is_autoscaled(name))
+    }
+
+    /// Returns whether a service is autoscaled, and network policy will let the caller reach the
+    /// TCP port that its tasks listen on.
+    pub fn may_hold(&self, caller: Caller, service: &Service, port: u16) -> bool {
+        let autoscaled = service.autoscaled.as_ref();
+        autoscaled
+            .is_some_and(|it| hold_policy::allows(&self.read().contents, caller, service, it, port))
     }
 
     /// Replaces the claims about a service's tasks, and announces it if a subset moves.

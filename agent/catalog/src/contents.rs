@@ -36,6 +36,11 @@ impl Contents {
         self.find(name.namespace.as_str(), &name.name)
     }
 
+    pub(crate) fn is_autoscaled(&self, name: &ScopedName) -> bool {
+        self.get(name)
+            .is_some_and(|it| it.service.autoscaled.is_some())
+    }
+
     fn get_mut(&mut self, name: &ScopedName) -> Option<&mut Arc<Entry>> {
         let services = self.services.get_mut(&name.namespace)?;
         services.get_mut(name.name.as_str())

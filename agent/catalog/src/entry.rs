@@ -43,7 +43,7 @@ impl Entry {
     }
 
     /// Returns the changes that re-create this entry.
-    pub(crate) fn changes(&self) -> impl Iterator<Item = Change> {
+    pub fn changes(&self) -> impl Iterator<Item = Change> {
         let name = &self.service.name;
         let (endpoints, subsets) = (self.endpoints.iter(), self.subsets.iter());
         std::iter::once(Change::PutService(self.service.clone()))

@@ -5,7 +5,8 @@ use std::net::IpAddr;
 
 use kelson_model::id::TaskId;
 use kelson_model::object::Namespace;
-use kelson_model::policy_check::{Owner, PolicyChange};
+use kelson_model::policy::Policy;
+use kelson_model::policy_check::{Identity, Owner, PolicyChange};
 
 /// Identifies a record.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
@@ -57,6 +58,28 @@ impl PolicyRecords {
     pub(crate) fn namespace_at(&self, address: IpAddr) -> Option<&Namespace> {
         let holders = (address, TaskId(0))..=(address, TaskId(u64::MAX));
         self.namespaces.range(holders).next_back().map(|it| it.1)
+    }
+
+    /// Returns the tasks at an address, as one.
+    pub(crate) fn group_at(&self, address: IpAddr) -> Option<Identity> {
+        let holders = self
+            .namespaces
+            .range((address, TaskId(0))..=(address, TaskId(u64::MAX)));
+        Identity::merge(holders.filter_map(|((_, task), _)| {
+            let PolicyChange::PutTask(identity) = self.records.get(&PolicyKey::Task(*task))? else {
+                return None;
+            };
+            Some(&**identity)
+        }))
+    }
+
+    pub(crate) fn policy_of(&self, owner: &Owner) -> Option<Policy> {
+        let PolicyChange::PutPolicy(_, policy) =
+            self.current(PolicyKey::Policy(owner.clone().into()))
+        else {
+            return None;
+        };
+        Some(policy)
     }
 
     pub(crate) fn all(&self) -> impl Iterator<Item = &PolicyChange> {

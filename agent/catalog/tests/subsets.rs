@@ -42,6 +42,7 @@ fn entry() -> Entry {
     Entry {
         service: Service {
             names: Default::default(),
+            autoscaled: None,
             name,
             kind: "Stateful".to_owned(),
             virtual_ip: None,

@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::boot_time::BootTime;
 
-/// The probe interval until the first success.
+/// The longest probe interval until the first success.
 const STARTUP_INTERVAL: Millis = Millis(100);
 /// A check that is unhealthy and has never passed waits this fraction of the task's age. A
 /// readiness check can stay in that state for the life of the task.
@@ -185,6 +185,10 @@ impl ProbeSchedule {
         } else if self.state == CheckState::Unhealthy {
             let share = Millis(now.since(self.started).0 / FAILED_STARTUP_DIVISOR);
             self.timing.interval.min(share.max(STARTUP_INTERVAL)).0
+        } else if self.failures == 0 {
+            // Requests may be waiting for this task, and many programs listen within milliseconds.
+            let half = Millis(now.since(self.started).0 / 2).max(MIN_INTERVAL);
+            self.timing.interval.min(half).min(STARTUP_INTERVAL).0
         } else {
             self.timing.interval.min(STARTUP_INTERVAL).0
         };
@@ -272,12 +276,12 @@ mod tests {
     }
 
     #[test]
-    fn it_is_probed_every_100_ms_until_the_first_success_and_then_at_its_interval() {
+    fn it_is_probed_often_until_the_first_success_and_then_at_its_interval() {
         let mut schedule = ProbeSchedule::new(TIMING, BootTime(0), 7);
         assert!(schedule.due(BootTime(0)));
         assert!(!schedule.due(BootTime(50)), "one probe at a time");
         assert!(!fail(&mut schedule, 5));
-        assert!((90..=100).contains(&next_after(&schedule, 5)));
+        assert!((9..=10).contains(&next_after(&schedule, 5)));
         assert!(schedule.due(BootTime(105)));
         assert!(schedule.record_result(BootTime(106), Ok(())));
         assert_eq!(schedule.state(), CheckState::Healthy);
@@ -285,6 +289,16 @@ mod tests {
         assert!((5000..=10_000).contains(&next_after(&schedule, 106)));
         assert!(!schedule.record_result(BootTime(10_106), Ok(())));
         assert!((9000..=10_000).contains(&next_after(&schedule, 10_106)));
+    }
+
+    #[test]
+    fn the_startup_interval_grows_with_the_age_and_is_not_shortened_once_failures_count() {
+        for (grace, age, pause) in [(1000, 60, 30), (1000, 500, 100), (0, 5, 100)] {
+            let grace = Millis(grace);
+            let mut schedule = ProbeSchedule::new(ProbeTiming { grace, ..TIMING }, BootTime(0), 1);
+            fail(&mut schedule, age);
+            assert!((pause * 9 / 10..=pause).contains(&next_after(&schedule, age)));
+        }
     }
 
     #[test]

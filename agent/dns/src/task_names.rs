@@ -8,7 +8,8 @@ use kelson_model::discovery::Endpoint;
 use crate::zone::{Miss, Node, find};
 
 /// Resolves a service to its ready tasks, or to its virtual IP if some answer only at host ports.
-/// A partial list would split software that discovers its peers by DNS.
+/// A partial list would split software that discovers its peers by DNS. An autoscaled service
+/// without tasks also resolves to its virtual IP, where a connection starts one.
 pub(crate) fn headless_node(catalog: &Catalog, entry: &Entry) -> Node {
     let (network, ejections) = (catalog.network(), catalog.ejections());
     let needs_host_port = |endpoint: &&Endpoint| match endpoint.task_address {
@@ -21,10 +22,11 @@ pub(crate) fn headless_node(catalog: &Catalog, entry: &Entry) -> Node {
     } else {
         retain_best(&mut ready, |it| ejections.of_endpoint(it));
     }
+    let is_idle = ready.is_empty() && entry.service.autoscaled.is_some();
     match entry
         .service
         .virtual_ip
-        .filter(|_| ready.iter().any(needs_host_port))
+        .filter(|_| is_idle || ready.iter().any(needs_host_port))
     {
         Some(address) => Node::VirtualIp(address),
         None => Node::addresses(ready.iter().map(|it| it.task_address.unwrap_or(it.address))),

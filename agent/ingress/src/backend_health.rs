@@ -11,7 +11,7 @@ use std::sync::atomic::{AtomicBool, AtomicU32};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
-use kelson_agent_catalog::Ejection;
+use kelson_agent_catalog::{Ejection, ServiceMeter};
 use kelson_model::id::TaskId;
 use kelson_model::object::ObjectKey;
 use kelson_trust::BackendConnector;
@@ -44,12 +44,14 @@ pub(crate) struct Backend {
     /// The value of its affinity cookie, equal on all nodes.
     pub(crate) cookie: String,
     pub(crate) pool: Arc<Pool>,
+    pub(crate) meter: Arc<ServiceMeter>,
     dialer: Dialer,
     failures: AtomicU32,
     failed_handshakes: AtomicU32,
     is_ejected: AtomicBool,
     fails_probes: AtomicBool,
     is_dead: AtomicBool,
+    has_connected: AtomicBool,
     next_probe: Mutex<Instant>,
 }
 
@@ -59,6 +61,7 @@ impl Backend {
         workload: Arc<ObjectKey>,
         generation: u64,
         tls: Option<Result<BackendConnector, String>>,
+        meter: Arc<ServiceMeter>,
         dialer: Dialer,
     ) -> Self {
         Self {
@@ -68,6 +71,7 @@ impl Backend {
             address,
             target,
             tls,
+            meter,
             dialer,
             cookie: short_hash(&format!("{task} {address}")),
             pool: Arc::default(),
@@ -76,12 +80,19 @@ impl Backend {
             is_ejected: AtomicBool::default(),
             fails_probes: AtomicBool::default(),
             is_dead: AtomicBool::default(),
+            has_connected: AtomicBool::default(),
             next_probe: Mutex::new(Instant::now()),
         }
     }
 
     pub(crate) fn is_ejected(&self) -> bool {
         self.is_ejected.load(Relaxed) || self.fails_probes.load(Relaxed)
+    }
+
+    /// Whether it is a new task of an autoscaled service, which may not listen yet and is needed
+    /// as soon as it does.
+    fn is_starting(&self) -> bool {
+        !self.has_connected.load(Relaxed) && self.meter.is_autoscaled()
     }
 
     pub(crate) fn is_dead(&self) -> bool {
@@ -101,6 +112,10 @@ impl Backend {
         let stream = timeout(CONNECT_TIMEOUT, self.dialer.connect(self.target)).await;
         let stream = stream.unwrap_or_else(|_| Err(ErrorKind::TimedOut.into()));
         let stream = stream.inspect_err(|error| self.eject(error))?;
+        if self.is_starting() {
+            self.is_ejected.store(false, Relaxed);
+        }
+        self.has_connected.store(true, Relaxed);
         configure(&stream)?;
         Ok(stream)
     }
@@ -146,7 +161,7 @@ impl Backend {
             .next_probe
             .lock()
             .unwrap_or_else(PoisonError::into_inner);
-        let is_due = *next <= Instant::now();
+        let is_due = *next <= Instant::now() || self.is_starting();
         if is_due {
             *next = Instant::now() + PROBE_INTERVAL;
         }

@@ -3,15 +3,17 @@
 use std::collections::HashMap;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
-use std::sync::atomic::{AtomicU32, AtomicUsize};
+use std::sync::atomic::{AtomicBool, AtomicU32, AtomicUsize};
 
 use arc_swap::{ArcSwap, ArcSwapOption};
+use kelson_agent_catalog::ServiceMeter;
 use kelson_model::discovery::ScopedName;
 use kelson_model::id::TaskId;
 use kelson_model::object::{Namespace, ObjectKey};
 use kelson_model::route;
 use kelson_model::route_filters::BackendTls;
 use kelson_trust::BackendConnector;
+use tokio::sync::Notify;
 
 use crate::backend_health::{Backend, Location};
 use crate::dialer::Dialer;
@@ -34,28 +36,75 @@ pub(crate) enum PortRef {
     Number(u16),
 }
 
+impl PortRef {
+    pub(crate) fn matches(&self, name: &str, service_port: Option<u16>) -> bool {
+        match self {
+            Self::Name(wanted) => name == wanted,
+            Self::Number(wanted) => service_port == Some(*wanted),
+        }
+    }
+}
+
+/// Where a request goes.
+pub(crate) enum Pick<'a> {
+    Backend(Arc<Backend>),
+    /// It has no endpoint, and holds requests.
+    Idle(&'a Upstream),
+}
+
 /// Finds or creates an upstream.
 pub(crate) type Upstreams<'a> = dyn FnMut(ScopedName, UpstreamKey) -> Arc<Upstream> + 'a;
 
 /// The ready endpoints of one port of a service.
-#[derive(Default)]
 pub(crate) struct Upstream {
     backends: ArcSwap<Vec<Arc<Backend>>>,
     workload: ArcSwapOption<ObjectKey>,
     turn: AtomicUsize,
     tls: Option<Result<BackendConnector, String>>,
+    pub(crate) meter: Arc<ServiceMeter>,
+    /// Whether its service is autoscaled, has this port, and allows the ingress.
+    holds: AtomicBool,
+    scales_to_zero: AtomicBool,
+    /// Whether a held request has timed out since it last had an endpoint.
+    pub(crate) is_stalled: AtomicBool,
+    pub(crate) changed: Notify,
 }
 
 impl Upstream {
-    pub(crate) fn new(service: &ScopedName, key: &UpstreamKey) -> Self {
+    pub(crate) fn new(meter: Arc<ServiceMeter>, key: &UpstreamKey) -> Self {
         let tls = key
             .tls
             .as_ref()
-            .map(|it| BackendConnector::new(it, &service.host_name()));
+            .map(|it| BackendConnector::new(it, &meter.name().host_name()));
         Self {
             tls,
-            ..Self::default()
+            meter,
+            backends: ArcSwap::default(),
+            workload: ArcSwapOption::default(),
+            turn: AtomicUsize::default(),
+            holds: AtomicBool::default(),
+            scales_to_zero: AtomicBool::default(),
+            is_stalled: AtomicBool::default(),
+            changed: Notify::new(),
         }
+    }
+
+    pub(crate) fn holds(&self) -> bool {
+        self.holds.load(Relaxed)
+    }
+
+    /// Held requests notice it at the next [`Self::replace`].
+    pub(crate) fn set_holding(&self, holds: bool, scales_to_zero: bool) {
+        self.holds.store(holds, Relaxed);
+        self.scales_to_zero.store(holds && scales_to_zero, Relaxed);
+    }
+
+    /// Whether it gets its weight without an endpoint. If it fails to start, one request at a time
+    /// keeps trying to wake it.
+    fn keeps_share(&self) -> bool {
+        self.scales_to_zero.load(Relaxed)
+            && self.backends.load().is_empty()
+            && (!self.is_stalled.load(Relaxed) || self.meter.held() == 0)
     }
 
     pub(crate) fn backends(&self) -> Arc<Vec<Arc<Backend>>> {
@@ -83,15 +132,19 @@ impl Upstream {
                     Arc::clone(workload),
                     generation,
                     self.tls.clone(),
+                    Arc::clone(&self.meter),
                     dialer.clone(),
                 ))
             })
         });
         self.backends.store(Arc::new(backends.collect()));
         gone.values().for_each(|it| it.pool.retire());
+        self.is_stalled
+            .fetch_and(self.backends.load().is_empty(), Relaxed);
+        self.changed.notify_waiters();
     }
 
-    fn next(&self, is_eligible: &dyn Fn(&Backend) -> bool) -> Option<Arc<Backend>> {
+    pub(crate) fn next(&self, is_eligible: &dyn Fn(&Backend) -> bool) -> Option<Arc<Backend>> {
         let backends = self.backends.load();
         let first = self
             .turn
@@ -159,6 +212,36 @@ impl Balancer {
                 .find(|it| it.cookie.as_bytes() == cookie && !it.is_ejected())
                 .cloned()
         })
+    }
+
+    /// Like [`Self::pick`], but a service that has scaled to zero keeps its share, and any
+    /// autoscaled service is better than none.
+    pub(crate) fn pick_or_hold(&self, tried: &[TaskId]) -> Option<Pick<'_>> {
+        let targets = self.targets.iter();
+        if tried.is_empty()
+            && self.targets.len() > 1
+            && targets.clone().any(|it| it.1.keeps_share())
+        {
+            let is_healthy = |it: &Backend| !it.is_ejected();
+            let usable = targets.clone().filter(|(_, it)| {
+                it.keeps_share() || it.backends.load().iter().any(|it| is_healthy(it))
+            });
+            if let Some(upstream) = by_weight(usable, &self.position) {
+                return Some(
+                    upstream
+                        .next(&is_healthy)
+                        .map_or(Pick::Idle(upstream), Pick::Backend),
+                );
+            }
+        }
+        let idle = || by_weight(targets.filter(|it| it.1.holds()), &self.position).map(Pick::Idle);
+        self.pick(tried).map(Pick::Backend).or_else(idle)
+    }
+
+    /// The upstream of a backend, if it holds requests.
+    pub(crate) fn holder_of(&self, backend: &Backend) -> Option<&Upstream> {
+        let mut upstreams = self.targets.iter().map(|it| &*it.1);
+        upstreams.find(|it| it.holds() && Arc::ptr_eq(&it.meter, &backend.meter))
     }
 
     /// Prefers backends that are neither ejected nor `tried`, but uses any rather than none.

@@ -9,6 +9,7 @@ use std::task::{Context, Poll, ready};
 use hyper::body::{Body, Bytes, Frame, Incoming, SizeHint};
 
 use crate::client::Exchange;
+use crate::connection::MAX_HEADER_BYTES;
 use crate::pool::Lease;
 use crate::rejection::Rejection;
 
@@ -79,6 +80,19 @@ impl RequestBody {
 
     pub(crate) fn upload(&self) -> Option<Arc<Upload>> {
         self.0.as_ref().map(|it| Arc::clone(&it.upload))
+    }
+
+    /// The most that the client's connection has buffered of a body that was not read yet.
+    pub(crate) fn buffered(&mut self) -> u64 {
+        match self.0.as_mut().map(|it| &mut it.source) {
+            None => 0,
+            Some(Source::Http1(body)) => body
+                .size_hint()
+                .upper()
+                .unwrap_or(u64::MAX)
+                .min(MAX_HEADER_BYTES.into()),
+            Some(Source::Http2(stream, _)) => stream.flow_control().used_capacity() as u64,
+        }
     }
 
     /// Fails at once if the declared length is too large, and otherwise when the limit is passed.

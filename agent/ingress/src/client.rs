@@ -6,6 +6,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicBool, AtomicUsize};
 
 use http::HeaderValue;
+use kelson_agent_catalog::InFlight;
 use tokio::sync::{OwnedSemaphorePermit, watch};
 
 use crate::client_stream::StreamState;
@@ -64,6 +65,7 @@ pub(crate) struct Exchange {
     /// Its shares of `maxConcurrent`.
     pub(crate) slots: Vec<Slot>,
     pub(crate) observation: Observation,
+    pub(crate) in_flight: Option<InFlight>,
     is_waiting: bool,
 }
 
@@ -75,6 +77,7 @@ impl Exchange {
             interim: Arc::default(),
             slots: Vec::new(),
             observation: Observation::default(),
+            in_flight: None,
             is_waiting: false,
         };
         exchange.set_waiting(true);

@@ -4,6 +4,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use ipnet::IpNet;
+use kelson_agent_catalog::HoldLimits;
 use rustix::process::{Resource, getrlimit};
 
 /// The settings of an ingress.
@@ -45,14 +46,20 @@ pub struct Limits {
     pub idle: Duration,
     /// How long connections may stay open after a shutdown.
     pub drain: Duration,
+    /// Limits on requests that wait for a task of an autoscaled service.
+    pub hold: HoldLimits,
 }
 
 impl Default for Limits {
     fn default() -> Self {
         // A client also needs a backend connection, and DNS shares the process.
         let files = getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX);
+        let connections = u32::try_from(files / 3).unwrap_or(u32::MAX).min(32_768);
+        let mut hold = HoldLimits::default();
+        hold.requests = hold.requests.min(u64::from(connections / 2));
         Self {
-            connections: u32::try_from(files / 3).unwrap_or(u32::MAX).min(32_768),
+            connections,
+            hold,
             first_request: Duration::from_secs(10),
             idle: Duration::from_secs(80),
             drain: Duration::from_secs(300),

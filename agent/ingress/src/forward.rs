@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use http::{Request, Response, Version};
 use hyper::body::Incoming;
+use kelson_agent_catalog::InFlight;
 use kelson_trust::HttpStream;
 use tokio::time::{Instant, sleep, timeout};
 use tracing::debug;
@@ -17,13 +18,13 @@ use tracing::debug;
 use crate::backend_health::Backend;
 use crate::balancer::Balancer;
 use crate::body::{RequestBody, Upload};
+use crate::dispatch::Dispatch;
 use crate::ingress::Shared;
 use crate::interim::Interim;
 use crate::pool::Lease;
 use crate::rejection::Rejection;
 use crate::telemetry::Observation;
 
-pub(crate) const MAX_ATTEMPTS: usize = 3;
 /// How often a request without a response checks the progress of its upload.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
@@ -36,6 +37,8 @@ pub(crate) struct Forward<'a> {
     pub(crate) timeout: Option<Duration>,
     pub(crate) interim: Option<&'a Arc<Interim>>,
     pub(crate) observation: Option<&'a mut Observation>,
+    /// Receives the guard that counts the request for an autoscaled service.
+    pub(crate) in_flight: &'a mut Option<InFlight>,
 }
 
 impl Forward<'_> {
@@ -47,19 +50,18 @@ impl Forward<'_> {
         let is_http2 = request.version() == Version::HTTP_2;
         let upload = request.body().upload();
         let is_repeatable = upload.is_none() && request.method().is_safe();
-        let (mut tried, mut preferred) = (Vec::new(), self.preferred);
+        let mut preferred = self.preferred;
+        let mut dispatch = Dispatch::new(self.balancer, &shared.config.limits.hold);
         let mut failure = Rejection::BackendFailed;
-        while tried.len() < MAX_ATTEMPTS {
-            let backend = preferred
-                .filter(|it| !it.is_ejected())
-                .cloned()
-                .or_else(|| self.balancer.pick(&tried));
-            let backend = backend.ok_or(Rejection::NoEndpoint)?;
+        while dispatch.has_attempts() {
+            let backend = dispatch
+                .next(preferred, &mut || buffered(&mut request))
+                .await?;
             if let Some(observation) = &mut self.observation {
                 observation.attempt(&backend);
             }
             let mut lease = None;
-            if tried.is_empty() {
+            if !dispatch.is_retry() {
                 lease = backend.pool.reuse(is_http2, is_repeatable);
             } else {
                 // The other pooled connections may be just as stale.
@@ -76,6 +78,7 @@ impl Forward<'_> {
                     .ok();
             }
             if let Some(mut lease) = lease {
+                dispatch.connected();
                 let copy = is_repeatable.then(|| copy_of(&request));
                 if let Some(interim) = self.interim.filter(|_| !is_http2) {
                     interim.listen(&mut request);
@@ -91,6 +94,7 @@ impl Forward<'_> {
                 let mut error = match sent {
                     Ok(response) => {
                         backend.record_success();
+                        *self.in_flight = dispatch.finish();
                         return Ok((response, lease, backend));
                     }
                     Err(error) => error,
@@ -103,8 +107,12 @@ impl Forward<'_> {
                     .take_message()
                     .or(copy)
                     .ok_or(Rejection::BackendFailed)?;
+                dispatch.failed(&backend);
+            } else if matches!(failure, Rejection::BackendTls) {
+                dispatch.failed(&backend);
+            } else {
+                dispatch.refused(&backend);
             }
-            tried.push(backend.task);
         }
         Err(failure)
     }
@@ -132,6 +140,15 @@ async fn connect(backend: &Backend, is_http2: bool, shared: &Shared) -> Result<L
         backend.record_failure(&error);
         Rejection::BackendFailed
     })
+}
+
+fn buffered(request: &mut Request<RequestBody>) -> u64 {
+    let headers = request
+        .headers()
+        .iter()
+        .map(|(name, value)| name.as_str().len() + value.len());
+    let head = headers.sum::<usize>() + crate::path::target(request.uri()).len();
+    head as u64 + request.body_mut().buffered()
 }
 
 fn copy_of(request: &Request<RequestBody>) -> Request<RequestBody> {

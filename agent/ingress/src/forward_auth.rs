@@ -213,12 +213,14 @@ impl Server {
                     .map_err(|it| it.to_string());
             }
         };
+        let mut in_flight = None;
         let forward = Forward {
             balancer,
             preferred: None,
             timeout: None,
             interim: None,
             observation: None,
+            in_flight: &mut in_flight,
         };
         let sent = forward
             .send(request.map(|_| RequestBody::default()), shared)

@@ -4,7 +4,7 @@
 //! into `table.rs`. A request passes `listener.rs`, `connection.rs`, `request.rs`, `access.rs`,
 //! `translate.rs` and `forward.rs`, which picks a task (`balancer.rs`, `backend_health.rs`) and
 //! borrows a connection to it (`pool.rs`). TCP routes are in `tcp.rs`, and metrics and the access
-//! log in `telemetry/`.
+//! log in `telemetry/`. `dispatch.rs` counts and holds the requests of autoscaled services.
 
 mod access;
 mod backend_health;
@@ -17,6 +17,7 @@ mod client_stream;
 mod config;
 mod connection;
 mod dialer;
+mod dispatch;
 mod filters;
 mod forward;
 mod forward_auth;

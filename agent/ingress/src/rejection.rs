@@ -7,6 +7,8 @@ use kelson_telemetry::Outcome;
 
 use crate::body::ResponseBody;
 
+const HOLD_RETRY_SECONDS: u64 = 5;
+
 /// Why a request has no response from a task.
 #[derive(Debug, Clone, Copy)]
 pub(crate) enum Rejection {
@@ -25,6 +27,8 @@ pub(crate) enum Rejection {
     BackendTls,
     NoRoute,
     NoEndpoint,
+    HoldOverflow,
+    HoldTimeout,
     BackendFailed,
     Timeout,
 }
@@ -42,7 +46,11 @@ impl Rejection {
             | Self::BodyTooLarge
             | Self::TooManyRequests(_)
             | Self::NoRoute => Outcome::ClientError,
-            Self::NoPasswords | Self::AuthUnavailable | Self::NoEndpoint => Outcome::Unavailable,
+            Self::NoPasswords
+            | Self::AuthUnavailable
+            | Self::NoEndpoint
+            | Self::HoldOverflow
+            | Self::HoldTimeout => Outcome::Unavailable,
             Self::BackendTls | Self::BackendFailed => Outcome::BackendFailed,
             Self::Timeout => Outcome::Timeout,
         }
@@ -100,6 +108,14 @@ impl Rejection {
                 StatusCode::SERVICE_UNAVAILABLE,
                 "the service has no ready endpoint\n",
             ),
+            Self::HoldOverflow => (
+                StatusCode::SERVICE_UNAVAILABLE,
+                "too many requests are waiting for the service to start\n",
+            ),
+            Self::HoldTimeout => (
+                StatusCode::SERVICE_UNAVAILABLE,
+                "the service did not start in time\n",
+            ),
             Self::BackendFailed => (
                 StatusCode::BAD_GATEWAY,
                 "the connection to the service failed\n",
@@ -109,6 +125,10 @@ impl Rejection {
         let mut response = text(status, message);
         if let Self::TooManyRequests(seconds) = self {
             response.headers_mut().insert(RETRY_AFTER, seconds.into());
+        } else if matches!(self, Self::HoldOverflow | Self::HoldTimeout) {
+            response
+                .headers_mut()
+                .insert(RETRY_AFTER, HOLD_RETRY_SECONDS.into());
         }
         response
     }

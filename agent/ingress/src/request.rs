@@ -10,6 +10,7 @@ use http::uri::Authority;
 use http::{HeaderValue, Method, Request, Response, StatusCode, Uri, Version};
 use hyper::upgrade::{self, OnUpgrade};
 use hyper_util::rt::TokioIo;
+use kelson_agent_catalog::InFlight;
 
 use crate::body::{Outgoing, RequestBody, ResponseBody};
 use crate::client::{Client, Exchange};
@@ -199,6 +200,7 @@ async fn serve(
         timeout: rule.timeout(hop.is_grpc),
         interim: Some(&exchange.interim),
         observation: Some(&mut exchange.observation),
+        in_flight: &mut exchange.in_flight,
     };
     let (mut response, lease, backend) = forward.send(request, &client.shared).await?;
     if let Some(sticky) = &rule.sticky
@@ -214,11 +216,15 @@ async fn serve(
         let mut observation = std::mem::take(&mut exchange.observation);
         observation.return_id(response.headers_mut());
         observation.establish(Some(response.status().as_u16()));
+        let in_flight = exchange
+            .in_flight
+            .take()
+            .unwrap_or_else(|| backend.meter.begin(Some(backend.task)));
         tokio::spawn(tunnel(
             upgraded,
             upgrade::on(&mut response),
             Arc::clone(client),
-            (slots, observation),
+            (slots, observation, in_flight),
         ));
         headers::set_websocket(response.headers_mut());
         return Ok(response.map(|_| ResponseBody::Local(None)));
@@ -335,7 +341,7 @@ async fn tunnel(
     front: OnUpgrade,
     back: OnUpgrade,
     client: Arc<Client>,
-    _held: (Vec<Slot>, Observation),
+    _held: (Vec<Slot>, Observation, InFlight),
 ) {
     let copy = async {
         let (front, back) = tokio::try_join!(front, back).map_err(std::io::Error::other)?;

@@ -22,10 +22,11 @@ use tokio::time::timeout;
 use crate::access::Guard;
 use crate::balancer::Balancer;
 use crate::client::Client;
-use crate::forward::MAX_ATTEMPTS;
+use crate::dispatch::Dispatch;
 use crate::ingress::Shared;
 use crate::listener::{self, Mode};
 use crate::proxy_protocol;
+use crate::rejection::Rejection;
 use crate::telemetry::{Meter, Observation};
 
 const BIND_RETRY: Duration = Duration::from_secs(1);
@@ -145,36 +146,38 @@ pub(crate) async fn relay(mut front: TcpStream, port: u16, client: &Client) -> i
         .try_acquire()
         .inspect_err(|_| fail(&mut observation, Outcome::Unavailable))
         .map_err(io::Error::other)?;
-    let mut tried = Vec::new();
-    let mut back = loop {
-        let Some(backend) = route
-            .balancer
-            .pick(&tried)
-            .filter(|_| tried.len() < MAX_ATTEMPTS)
-        else {
-            shared.failures.fetch_add(1, Relaxed);
-            let outcome = match tried.is_empty() {
-                true => Outcome::Unavailable,
-                false => Outcome::BackendFailed,
-            };
-            fail(&mut observation, outcome);
-            return Err(io::Error::other("no endpoint accepts the connection"));
+    let mut dispatch = Dispatch::new(&route.balancer, &shared.config.limits.hold);
+    let (backend, socket) = loop {
+        let next = match dispatch.has_attempts() {
+            true => dispatch.next(None, &mut || 0).await,
+            false => Err(Rejection::BackendFailed),
         };
+        let backend = next.map_err(|rejection| {
+            shared.failures.fetch_add(1, Relaxed);
+            fail(&mut observation, rejection.outcome());
+            io::Error::other("no endpoint accepts the connection")
+        })?;
         observation.attempt(&backend);
         match backend.connect().await {
-            Ok(socket) => break shared.streams.track(backend.address, socket, false),
-            Err(_) => tried.push(backend.task),
+            Ok(socket) => break (backend, socket),
+            Err(_) => dispatch.refused(&backend),
         }
     };
+    let mut back = shared.streams.track(backend.address, socket, false);
+    let _in_flight = dispatch
+        .finish()
+        .unwrap_or_else(|| backend.meter.begin(Some(backend.task)));
     observation.establish(None);
     if let Some(version) = route.proxy_protocol {
         back.write_all(&proxy_protocol::encode(version, client.peer, client.local))
             .await?;
     }
     let copied = tokio::select! {
-        copied = copy_bidirectional_with_sizes(&mut front, &mut back, BUFFER_BYTES, BUFFER_BYTES) => copied,
+        // The Route may have changed while the connection was held.
+        biased;
         () = revoked(shared, port, source) => Err(io::ErrorKind::PermissionDenied.into()),
         () = client.aborted() => Err(io::ErrorKind::ConnectionAborted.into()),
+        copied = copy_bidirectional_with_sizes(&mut front, &mut back, BUFFER_BYTES, BUFFER_BYTES) => copied,
     };
     if copied.is_err() {
         // After a plain close, a truncated transfer would look complete.

@@ -8,14 +8,14 @@ use std::mem::take;
 use std::sync::Arc;
 use std::time::Duration;
 
-use kelson_agent_catalog::{Catalog, Changed, Ejection, Watch, is_overloaded};
-use kelson_model::discovery::ScopedName;
+use kelson_agent_catalog::{Caller, Catalog, Changed, Ejection, Watch, is_overloaded};
+use kelson_model::discovery::{ScopedName, Service};
 use kelson_model::object::ObjectKey;
 use kelson_model::template::Protocol;
 use tokio::task::JoinSet;
 use tokio::time::{MissedTickBehavior, interval};
 
-use crate::balancer::{PortRef, Upstream, UpstreamKey};
+use crate::balancer::{Upstream, UpstreamKey};
 use crate::dialer::Dialer;
 use crate::ingress::Shared;
 use crate::rule::Route;
@@ -99,7 +99,7 @@ impl Updater {
                 .or_default()
                 .entry(key);
             Arc::clone(entry.or_insert_with_key(|key| {
-                kept.unwrap_or_else(|| Arc::new(Upstream::new(&service, key)))
+                kept.unwrap_or_else(|| Arc::new(Upstream::new(self.catalog.meter(&service), key)))
             }))
         };
         let mut table = Table::default();
@@ -123,6 +123,17 @@ impl Updater {
             }
             table.insert(&name, &route);
             self.routes.insert(name, (route, used));
+        }
+        // Requests that have matched the old table may be held until these have an endpoint.
+        for (service, upstreams) in &mut unused {
+            for (key, upstream) in
+                upstreams.extract_if(|_, it| it.holds() && it.backends().is_empty())
+            {
+                self.upstreams
+                    .entry(service.clone())
+                    .or_default()
+                    .insert(key, upstream);
+            }
         }
         self.upstreams.keys().for_each(|it| self.refresh(it));
         self.shared.table.store(Arc::new(table));
@@ -157,6 +168,15 @@ impl Updater {
                 service.namespace.clone(),
                 &service.name,
             ));
+            let holder = entry
+                .as_ref()
+                .map(|it| &it.service)
+                .filter(|it| self.may_hold(it, key));
+            let autoscaled = holder.and_then(|it| it.autoscaled.as_ref());
+            upstream.set_holding(
+                autoscaled.is_some(),
+                autoscaled.is_some_and(|it| it.scales_to_zero),
+            );
             let before = upstream.backends();
             upstream.replace(
                 &self.dialer,
@@ -166,10 +186,7 @@ impl Updater {
                         .ports
                         .iter()
                         .filter(|it| it.protocol == Protocol::Tcp);
-                    let port = ports.find(|it| match &key.port {
-                        PortRef::Name(name) => it.name == *name,
-                        PortRef::Number(number) => it.service_port == Some(*number),
-                    })?;
+                    let port = ports.find(|it| key.port.matches(&it.name, it.service_port))?;
                     let direct = self.dialer.0.as_ref().and(network.direct(endpoint));
                     let location = (
                         endpoint.task,
@@ -201,7 +218,23 @@ impl Updater {
         }
     }
 
-    fn sweep(&self, probes: &mut JoinSet<()>) {
+    /// A new task need not join a subset, so requests for one are not held.
+    fn may_hold(&self, service: &Service, key: &UpstreamKey) -> bool {
+        let mut ports = service.autoscaled.iter().flat_map(|it| &it.ports);
+        key.subset.is_none()
+            && ports.any(|it| {
+                key.port.matches(&it.name, it.service)
+                    && self.catalog.may_hold(Caller::Ingress, service, it.bound)
+            })
+    }
+
+    fn sweep(&mut self, probes: &mut JoinSet<()>) {
+        self.upstreams.retain(|_, upstreams| {
+            for (_, unused) in upstreams.extract_if(|_, it| Arc::strong_count(it) == 1) {
+                unused.backends().iter().for_each(|it| it.pool.retire());
+            }
+            !upstreams.is_empty()
+        });
         self.shared.streams.forget_closed();
         let upstreams = self.upstreams.values().flat_map(HashMap::values);
         let failing = upstreams.filter_map(|all| {

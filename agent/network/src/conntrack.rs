@@ -33,6 +33,9 @@ const PROTOCOL_INFO: u16 = 4;
 const TCP_INFO: u16 = 1;
 const TCP_STATE: u16 = 1;
 const TCP_CLIENT_FLAGS: u16 = 4;
+const STATE_ESTABLISHED: u8 = 3;
+const STATE_FIN_WAIT: u8 = 4;
+const STATE_CLOSE_WAIT: u8 = 5;
 const STATE_CLOSE: u8 = 8;
 const FLAG_CLOSE_INIT: u8 = 1 << 2;
 
@@ -116,6 +119,8 @@ pub struct TrackedFlow {
     pub seen_as: SocketAddrV4,
     /// For TCP, whether its handshake was completed.
     pub is_assured: bool,
+    /// For TCP, whether it is established and the server has not closed its side.
+    pub is_open: bool,
     /// The connection mark.
     pub mark: u32,
     key: Vec<u8>,
@@ -150,6 +155,7 @@ impl TrackedFlow {
             reached: end(reply, SOURCE)?,
             seen_as: end(reply, DESTINATION)?,
             is_assured: flow.get(STATUS)?.0.last()? & ASSURED != 0,
+            is_open: is_open(flow).unwrap_or(false),
             mark: mark.map_or(0, |it| u32::from_be_bytes(*it)),
             key: key_of(flow, original),
         })
@@ -180,6 +186,16 @@ impl TrackedFlow {
             }
         })
     }
+}
+
+fn is_open(flow: Attributes) -> Option<bool> {
+    let tcp = flow.get(PROTOCOL_INFO)?.get(TCP_INFO)?;
+    Some(match *tcp.get(TCP_STATE)?.0.first()? {
+        STATE_FIN_WAIT | STATE_CLOSE_WAIT => {
+            tcp.get(TCP_CLIENT_FLAGS)?.0.first()? & FLAG_CLOSE_INIT != 0
+        }
+        state => state == STATE_ESTABLISHED,
+    })
 }
 
 fn key_of(flow: Attributes, original: Attributes) -> Vec<u8> {

@@ -1,7 +1,7 @@
 //! The protocol of the control socket.
 //!
 //! A frame is a 32-bit big-endian length and JSON. A connection starts with one [`Request`].
-//! `Status`, `HandOver` and `Stop` cross releases, so their messages can only gain fields.
+//! `Status`, `HandOver`, `Drain` and `Stop` cross releases, so their messages can only gain fields.
 
 use std::io::{self, Read as _, Write as _};
 use std::net::{IpAddr, Ipv4Addr};
@@ -48,6 +48,8 @@ pub enum Request {
     Flows,
     /// The proxy saves its catalog and sends its listeners. One more byte makes it drain and exit.
     HandOver,
+    /// From a draining predecessor: the proxy receives `LoadReport`s and sends lists of `Change`s.
+    Drain,
     /// The proxy removes its firewall rules and exits.
     Stop,
 }

@@ -20,6 +20,7 @@
 
 mod control;
 mod directory;
+mod drain_link;
 mod firewall_rules;
 mod host_ports;
 mod ingress_health;
@@ -41,6 +42,7 @@ pub use control::{
     write_frame,
 };
 pub use directory::Directory;
+pub use drain_link::{follow_successor, serve_predecessor};
 pub use host_ports::{close_host_ports, open_host_ports};
 pub use ingress_health::IngressHealth;
 pub use policy::{Enforcer, remove_policy_table};

@@ -44,6 +44,10 @@ fn render(node: &Node) -> String {
     );
     add("gauge", "proxy_problems", report.problems.len() as u64);
     add("counter", "proxy_firewall_repairs_total", report.repairs);
+    add("gauge", "proxy_held_requests", node.catalog.load().held());
+    for (name, value) in node.catalog.load().counters() {
+        add("counter", &format!("proxy_{name}_total"), value);
+    }
     for (name, value) in node.dns.counters() {
         add("counter", &format!("dns_{name}_total"), value);
     }

@@ -23,6 +23,7 @@ use tokio::time::{MissedTickBehavior, interval, sleep, timeout};
 
 use crate::control::{REPLY_TIMEOUT, Request, receive, send};
 use crate::directory::Directory;
+use crate::drain_link::{follow_successor, serve_predecessor};
 use crate::host_ports::send_sockets;
 use crate::listeners::{Listeners, Predecessor};
 use crate::node::Node;
@@ -168,6 +169,8 @@ impl Proxy {
                 self.node.policy.retire();
                 drop(tunnel);
                 drop(confirmation);
+                self.monitors
+                    .spawn(follow_successor(self.data_dir, self.node.catalog.clone()));
                 let ports = self.node.host_ports.clone();
                 let relayed = tokio::spawn(async move { ports.hand_over().await });
                 let drained = async { tokio::join!(self.node.virtual_ips.hand_over(), servers) };
@@ -340,6 +343,7 @@ async fn handle(
             stream.read_u8().await?;
             Ok(Some(Event::End(End::Replaced(Some(stream)))))
         }
+        Request::Drain => match serve_predecessor(stream, &node.catalog).await? {},
         Request::Stop => Ok(Some(Event::End(End::Stopped(Some(stream))))),
     }
 }

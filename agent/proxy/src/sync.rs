@@ -13,13 +13,15 @@ use tokio::sync::watch;
 use crate::control::{read_frame, send};
 use crate::node::Node;
 
-/// Sends subscriptions and applies changes until the stream closes.
+/// Sends subscriptions and load reports, and applies changes until the stream closes.
 pub(crate) async fn run(node: Arc<Node>, mut stream: UnixStream) {
     let (reader, writer) = stream.split();
     let ((barriers, received), (flushed, applied)) = (watch::channel(0), watch::channel(0));
+    // A member that has sent no autoscaled service may be too old for load reports.
+    let takes_load = watch::Sender::new(false);
     let ended = tokio::try_join!(
-        subscribe(&node, writer, applied),
-        apply(&node, reader, barriers),
+        subscribe(&node, writer, applied, takes_load.subscribe()),
+        apply(&node, reader, barriers, &takes_load),
         flush(&node, received, flushed)
     );
     if let Err(error) = ended
@@ -52,19 +54,24 @@ async fn subscribe(
     node: &Node,
     mut writer: WriteHalf<'_>,
     mut applied: watch::Receiver<u64>,
+    mut takes_load: watch::Receiver<bool>,
 ) -> io::Result<()> {
     let open = Interest::Open {
         services: node.catalog.open(),
         is_ingress: node.ingress.is_some(),
         acknowledges: true,
         wants_nodes: true,
+        reports_load: true,
         route_version: Some(kelson_model::route::EXTENDED_SINCE),
     };
     send(&mut writer, &open).await?;
     drop(open);
     loop {
+        let reports_load = *takes_load.borrow_and_update();
         let interests = tokio::select! {
             interests = node.catalog.interests() => interests,
+            report = node.catalog.load().next_report(), if reports_load => vec![Interest::Load(report)],
+            Ok(()) = takes_load.changed(), if !reports_load => Vec::new(),
             Ok(()) = applied.changed() => vec![Interest::Applied(*applied.borrow_and_update())],
         };
         for interest in interests {
@@ -77,6 +84,7 @@ async fn apply(
     node: &Node,
     mut reader: ReadHalf<'_>,
     barriers: watch::Sender<u64>,
+    takes_load: &watch::Sender<bool>,
 ) -> io::Result<()> {
     node.has_skipped.store(false, Relaxed);
     loop {
@@ -91,6 +99,12 @@ async fn apply(
             })
             .collect();
         let is_synced = changes.iter().any(|it| matches!(it, Change::Synced { .. }));
+        if changes
+            .iter()
+            .any(|it| matches!(it, Change::PutService(it) if it.autoscaled.is_some()))
+        {
+            takes_load.send_replace(true);
+        }
         if !changes.is_empty() {
             node.store.apply(changes);
         }

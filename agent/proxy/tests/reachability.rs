@@ -11,7 +11,9 @@ use std::time::Duration;
 
 use kelson_agent_catalog::{Catalog, Ejection, retain_best};
 use kelson_agent_network::{Network, Sandbox};
-use kelson_agent_proxy::{Findings, IngressHealth, Prober};
+use kelson_agent_proxy::{
+    Findings, IngressHealth, Prober, Request, follow_successor, receive, serve_predecessor,
+};
 use kelson_model::discovery::{
     Change, Endpoint, EndpointPort, Peers, Reachability, ScopedName, Service,
 };
@@ -55,6 +57,7 @@ fn service(service: &str, at: SocketAddr, reachability: Reachability) -> [Change
     [
         Change::PutService(Service {
             names: Default::default(),
+            autoscaled: None,
             name: name(service),
             kind: "Service".to_owned(),
             virtual_ip: None,
@@ -290,4 +293,49 @@ fn an_overload_of_most_endpoints_is_not_moved_to_the_rest() {
         retain_best(&mut all, |it| *it);
         assert_eq!(all.len(), kept);
     }
+}
+
+#[tokio::test]
+async fn a_draining_proxy_reports_load_and_learns_endpoints_through_its_successor() {
+    let (old, new, directory) = (
+        Catalog::default(),
+        Catalog::default(),
+        tempfile::tempdir().unwrap(),
+    );
+    let [mut web, endpoint, _] = service(
+        "web",
+        ([127, 0, 0, 1], 20_000).into(),
+        Reachability::Reachable,
+    );
+    if let Change::PutService(it) = &mut web {
+        it.autoscaled = Some(Box::default());
+    }
+    old.apply([web.clone()]);
+    new.apply([web]);
+    std::fs::create_dir(directory.path().join("proxy")).unwrap();
+    let (control, catalog) = (
+        tokio::net::UnixListener::bind(directory.path().join("proxy/control")).unwrap(),
+        new.clone(),
+    );
+    tokio::spawn(async move {
+        let mut stream = control.accept().await?.0;
+        assert!(matches!(receive(&mut stream).await?, Request::Drain));
+        serve_predecessor(stream, &catalog).await
+    });
+    let meter = old.meter(&name("web"));
+    let _request = (meter.begin(None), meter.hold(Default::default()));
+    let link = tokio::spawn(follow_successor(directory.path().into(), old.clone()));
+    let exchange = async {
+        let load = new.load().next_report().await.services.remove(0);
+        assert_eq!((load.held, load.total.in_flight), (1, 1));
+        new.apply([endpoint]);
+        while old.service(&name("web")).unwrap().endpoints.is_empty() {
+            meter.changed().await;
+        }
+        link.abort();
+        while !new.load().next_report().await.services.is_empty() {}
+    };
+    tokio::time::timeout(Duration::from_secs(20), exchange)
+        .await
+        .unwrap();
 }

@@ -5,7 +5,7 @@ use std::fmt;
 use std::net::{Ipv4Addr, SocketAddrV4};
 
 use ipnet::Ipv4Net;
-use kelson_agent_catalog::{Catalog, TaskNetwork, retain_best};
+use kelson_agent_catalog::{Catalog, Entry, TaskNetwork, retain_best};
 use kelson_model::discovery::{Endpoint, ScopedName};
 use kelson_model::template::Protocol;
 
@@ -86,11 +86,16 @@ pub(crate) struct Delta {
     pub(crate) has_died: bool,
 }
 
-/// The frontends that have a backend.
+/// The frontends that have a backend, or hold connections until they have one.
 #[derive(Debug, Default)]
 pub(crate) struct Frontends {
     /// Absent while it is unknown or unusable. There is no frontend outside it.
     pub(crate) range: Option<Ipv4Net>,
+    pub(crate) catalog: Catalog,
+    /// The service of each virtual IP.
+    pub(crate) owners: BTreeMap<Ipv4Addr, ScopedName>,
+    /// The virtual IPs of autoscaled services. A delta has the wildcard of each that has changed.
+    pub(crate) autoscaled: BTreeSet<Ipv4Addr>,
     addresses: BTreeMap<ScopedName, Vec<Ipv4Addr>>,
     backends: BTreeMap<Frontend, Vec<SocketAddrV4>>,
     /// The backends of each virtual IP that names an elected primary, with their slot.
@@ -103,9 +108,10 @@ pub(crate) struct Frontends {
 }
 
 impl Frontends {
-    pub(crate) fn new(range: Option<Ipv4Net>) -> Self {
+    pub(crate) fn new(catalog: Catalog, range: Option<Ipv4Net>) -> Self {
         Self {
             range,
+            catalog,
             ..Self::default()
         }
     }
@@ -123,11 +129,16 @@ impl Frontends {
         self.backends.get(&frontend).map_or(&[], Vec::as_slice)
     }
 
+    pub(crate) fn contains(&self, frontend: Frontend) -> bool {
+        self.backends.contains_key(&frontend)
+    }
+
     pub(crate) fn skips_ipv6(&self) -> bool {
         !self.with_ipv6.is_empty()
     }
 
-    pub(crate) fn update(&mut self, catalog: &Catalog, names: BTreeSet<ScopedName>) -> Delta {
+    pub(crate) fn update(&mut self, names: BTreeSet<ScopedName>) -> Delta {
+        let catalog = self.catalog.clone();
         let (mut delta, ejections) = (Delta::default(), catalog.ejections());
         let network = catalog.network();
         let mut primaries = BTreeMap::new();
@@ -137,6 +148,10 @@ impl Frontends {
                 delta.frontends.extend(self.at(address));
                 delta.before.push(address);
                 self.with_ipv6.remove(&address);
+                self.owners.remove(&address);
+                delta
+                    .frontends
+                    .extend(self.autoscaled.take(&address).map(Frontend::wildcard));
                 primaries.extend(self.primaries.remove_entry(&address));
             }
         }
@@ -185,6 +200,13 @@ impl Frontends {
                 }
                 addresses.extend(address);
             }
+            for address in &addresses {
+                self.owners.insert(*address, name.clone());
+                if entry.service.autoscaled.is_some() {
+                    self.add_autoscaled(*address, &entry);
+                    delta.frontends.insert(Frontend::wildcard(*address));
+                }
+            }
             for frontend in Vec::from_iter(addresses.iter().flat_map(|it| self.at(*it))) {
                 self.eject(frontend, &paths);
                 delta.frontends.insert(frontend);
@@ -193,6 +215,23 @@ impl Frontends {
             self.addresses.insert(name, addresses);
         }
         delta
+    }
+
+    fn add_autoscaled(&mut self, address: Ipv4Addr, entry: &Entry) {
+        self.autoscaled.insert(address);
+        let autoscaled = entry
+            .service
+            .autoscaled
+            .iter()
+            .filter(|_| entry.service.virtual_ip == Some(address));
+        for port in autoscaled
+            .flat_map(|it| &it.ports)
+            .filter_map(|it| it.service)
+        {
+            self.backends
+                .entry(Frontend::new(address, port, false))
+                .or_default();
+        }
     }
 
     /// Removes a frontend's ejected backends. All but the dead keep their connections.

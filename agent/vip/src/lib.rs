@@ -13,6 +13,7 @@
 mod containers;
 mod frontends;
 mod handle;
+mod holding;
 mod host_ports;
 mod nat;
 mod paths;

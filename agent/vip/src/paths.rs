@@ -8,12 +8,14 @@ use std::net::{IpAddr, Ipv4Addr, SocketAddr, SocketAddrV4};
 
 use kelson_agent_catalog::{Ejection, Ejections};
 use kelson_model::discovery::{Endpoint, Reachability};
+use kelson_model::id::TaskId;
 
 use crate::frontends::ANY_PORT;
 
 /// What is known about the port behind a backend.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Path {
+    pub(crate) task: TaskId,
     pub(crate) ejection: Option<Ejection>,
     pub(crate) is_reachable: bool,
     /// For undeclared ports, this covers all tasks of the group, which share the address.
@@ -29,6 +31,7 @@ pub(crate) fn paths_of(endpoints: &[Endpoint], ejections: &Ejections) -> Paths {
     let mut paths = Paths::new();
     for endpoint in endpoints {
         let whole = Path {
+            task: endpoint.task,
             ejection: ejections.of_endpoint(endpoint),
             is_reachable: endpoint.reachability == Reachability::Reachable,
             is_eligible: endpoint.is_eligible(),

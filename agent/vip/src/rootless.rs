@@ -93,7 +93,9 @@ impl DataPlane for Rootless {
     }
 
     fn problem(&self) -> Option<String> {
-        self.relay.as_ref()?.problem()
+        self.nat
+            .problem()
+            .or_else(|| self.relay.as_ref()?.problem())
     }
 
     fn woken(&mut self) -> Wait<'_> {

@@ -61,6 +61,11 @@ impl Site {
         format!("kelsonv{:08x}", self.id)
     }
 
+    /// Keeps the log groups of a host's agents apart.
+    pub(crate) fn log_seed(&self) -> u16 {
+        self.id as u16
+    }
+
     pub(crate) fn metric(&self) -> u32 {
         (METRIC_TAG << 24) | (self.id & 0x007f_ffff)
     }

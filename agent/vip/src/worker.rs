@@ -204,7 +204,7 @@ impl Worker {
         self.status.send_modify(|it| it.is_withheld = is_withheld);
         let range = range.filter(|_| !is_withheld);
         if changes.is_some() && range == active.frontends.range {
-            match active.update(&self.catalog, changed, is_periodic, &self.status) {
+            match active.update(changed, is_periodic, &self.status) {
                 Ok(Integrity::Intact) => {
                     active.changes = changes;
                     return Ok(());
@@ -333,11 +333,8 @@ impl Active {
         status: &watch::Sender<Status>,
     ) -> io::Result<()> {
         let mut changes = catalog.watch();
-        self.frontends = Frontends::new(range);
-        let routed = self
-            .frontends
-            .update(catalog, changes.take().services)
-            .after;
+        self.frontends = Frontends::new(catalog.clone(), range);
+        let routed = self.frontends.update(changes.take().services).after;
         self.plane.install(&self.frontends)?;
         status.send_modify(|it| it.routed = routed.into_iter().collect());
         (self.changes, self.was_installed) = (Some(changes), true);
@@ -349,14 +346,13 @@ impl Active {
     /// Applies changes only if what is installed is intact.
     fn update(
         &mut self,
-        catalog: &Catalog,
         changed: Changed,
         is_periodic: bool,
         status: &watch::Sender<Status>,
     ) -> io::Result<Integrity> {
         let integrity = self.plane.inspect(&self.frontends, is_periodic)?;
         if integrity == Integrity::Intact {
-            let delta = self.frontends.update(catalog, changed.services);
+            let delta = self.frontends.update(changed.services);
             self.plane.update(&self.frontends, delta.frontends)?;
             if (is_periodic || delta.has_died) && !self.frontends.lost.is_empty() {
                 let lost = std::mem::take(&mut self.frontends.lost);

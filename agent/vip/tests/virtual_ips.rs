@@ -24,6 +24,8 @@ use tokio::runtime::Runtime;
 
 #[path = "virtual_ips/host_ports.rs"]
 mod host_ports;
+#[path = "virtual_ips/scale_to_zero.rs"]
+mod scale_to_zero;
 #[path = "virtual_ips/task_addresses.rs"]
 mod task_addresses;
 
@@ -139,6 +141,7 @@ fn service(address: Ipv4Addr) -> Change {
         kind: "Service".to_owned(),
         virtual_ip: Some(address),
         names: Default::default(),
+        autoscaled: None,
     })
 }
 

@@ -25,7 +25,7 @@ pub use gitops::{
     alert, declared, drift, history, overrides, prune_guard, reason, rollback, source,
 };
 pub use network::{
-    address_range, discovery, endpoints, host_claims, policy, policy_check, roles, route,
+    address_range, discovery, endpoints, host_claims, load, policy, policy_check, roles, route,
     route_access, route_filters, route_validation, task_network,
 };
 pub use nodes::{agent, backup, cluster, config, doctor, member, node_health, pool, session};
@@ -35,7 +35,7 @@ pub use security::{
 };
 pub use values::{id, quantity, resources, spec, text, time};
 pub use workloads::{
-    backup_schedule, backup_spec, backup_status, capability, certification, framework, image_pins,
-    interpolation, lifecycle, limits, object, restart, task, template, template_fields,
+    autoscale, backup_schedule, backup_spec, backup_status, capability, certification, framework,
+    image_pins, interpolation, lifecycle, limits, object, restart, task, template, template_fields,
     template_reader, volume, volume_transfer, workload_record,
 };

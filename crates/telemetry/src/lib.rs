@@ -7,10 +7,12 @@
 //! Read `figures.rs` first.
 
 pub mod access_log;
+pub mod canary;
 mod figures;
 mod files;
 pub mod history;
 mod query;
+pub mod recommendation;
 pub mod report;
 pub mod timeline;
 

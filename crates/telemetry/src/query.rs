@@ -1,12 +1,14 @@
 //! What the kernel asks of a node.
 
 use std::io;
+use std::ops::Range;
 use std::path::Path;
 
 use kelson_model::object::{Namespace, ObjectKey};
 use serde::{Deserialize, Serialize};
 
 use crate::access_log::{self, Search};
+use crate::canary::{Traffic, TrafficQuery};
 use crate::files::unix_time;
 use crate::history::{self, COARSE_STEP, FINE_RETENTION, FINE_STEP};
 
@@ -86,6 +88,10 @@ pub enum NodeQuery {
     AccessLog(Search),
     /// The answer is a list of workloads, each with its [`history::RecentErrors`].
     RecentErrors,
+    /// The answer is a list with the [`Traffic`] of each query.
+    Traffic(Vec<TrafficQuery>),
+    /// The answer is a list of templates, each with its [`history::Profile`] in these Unix seconds.
+    Profiles(Scope, Range<u64>),
 }
 
 impl NodeQuery {
@@ -102,6 +108,13 @@ impl NodeQuery {
             Self::RecentErrors => {
                 let (store, now) = (history::Store::of(data_dir), unix_time().as_secs());
                 serde_json::to_vec(&history::RecentErrors::read(&store, now)?)?
+            }
+            Self::Traffic(queries) => {
+                serde_json::to_vec(&Traffic::read(&history::Store::of(data_dir), queries)?)?
+            }
+            Self::Profiles(scope, period) => {
+                let store = history::Store::of(data_dir);
+                serde_json::to_vec(&history::Profile::read(&store, scope, period)?)?
             }
             Self::AccessLog(search) => {
                 serde_json::to_vec(&search.run(&access_log::directory(data_dir))?)?

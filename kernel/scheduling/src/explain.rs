@@ -1,6 +1,7 @@
 //! Explains why an object is not in its desired state, for `kelson why`. There is always an answer.
 
 mod agents;
+mod autoscale;
 pub mod connection;
 mod demand;
 mod evictions;
@@ -41,6 +42,7 @@ use self::sources::explain_source;
 use self::volumes::explain_volumes;
 use crate::round::{RoundMemory, SeatBackoff, TurnEligibility};
 
+pub use self::autoscale::{METRICS_MISSING, explain_autoscale};
 pub use self::demand::{explain_demand, explain_waiting};
 pub use self::seat_snapshot::SeatSnapshot;
 pub use self::sources::explain_unhealthy;

@@ -21,12 +21,14 @@
 //! | [`round`] | which seats get a turn; back-off |
 //! | [`healing`], [`preemption`], [`quota`], [`rebalance`] | proposals to replace or move tasks |
 //! | [`isolation`], [`probation`] | failures on one workload, and of a whole scheduler |
+//! | [`autoscale`] | the counts of autoscaled workloads |
 //! | [`explain`] | the answers of `kelson why` |
 //! | [`preview`] | dry runs of plans, node losses and framework upgrades |
 //!
 //! Read `round.rs` first, then `allocator.rs`.
 
 mod allocator;
+pub mod autoscale;
 #[cfg(test)]
 mod cost_tests;
 pub mod explain;

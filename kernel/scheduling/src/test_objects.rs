@@ -25,6 +25,7 @@ pub(crate) fn object(spec: Spec) -> Object {
         good_generation: 0,
         quarantine: None,
         rollback: None,
+        scale: None,
         status: Status::default(),
         changed_by: Principal::reconciler(),
         changed_at: WallTime(0),

@@ -53,11 +53,8 @@ impl SeatView for StateView {
         let object = object.filter(|_| !self.hidden.contains(&workload));
         let object = object.filter(|object| !self.state.is_skipped(&self.seat, object))?;
         Some(
-            object
-                .generation_of(generation)?
-                .effective_spec()
-                .text()
-                .to_owned(),
+            self.state
+                .scheduler_spec(object, object.generation_of(generation)?),
         )
     }
 

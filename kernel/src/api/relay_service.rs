@@ -241,6 +241,7 @@ fn is_forwardable(command: &Command) -> bool {
         | Command::SetClock(_)
         | Command::RecordNotified(_)
         | Command::RecordAlerts(_)
+        | Command::Scale(_)
         | Command::RecordRouteStatuses(_)
         | Command::RecordAcme(_)
         | Command::RecordBackups(_)

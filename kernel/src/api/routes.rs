@@ -12,6 +12,7 @@ use kelson_model::{
     grant, history, id, image_pins, loss, member, moves, preview, report, repository, request,
     secret, spec, summary, token, usage, view,
 };
+use kelson_telemetry::recommendation::Recommendations;
 use kelson_telemetry::report::{AccessLog, MetricsHistory};
 use kelson_telemetry::timeline::Timeline;
 
@@ -93,6 +94,10 @@ fn monitoring() -> Vec<Route> {
             .query(PERIOD)
             .query("points:integer")
             .to(telemetry::history),
+        get::<Recommendations>("/v1/metrics/recommendations", "Recommend resource requests")
+            .query(PERIOD)
+            .query("min_history")
+            .to(telemetry::recommendations),
         get::<AccessLog>("/v1/access-log", "Read the access log")
             .query(PERIOD)
             .query("limit:integer errors:boolean q")

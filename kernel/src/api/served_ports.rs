@@ -7,9 +7,19 @@ use kelson_state::endpoints::Readiness;
 use kelson_state::object::Object;
 use kelson_state::{RowKey, State};
 
+use crate::network::autoscaled::serves_from_zero;
+
 /// The names of the ports with an endpoint that gets traffic. Those of older generations are
 /// included only while one of the newest has none, so that the scan usually ends at the first task.
+/// A workload that has scaled to zero serves all of its ports.
 pub(super) fn served_ports(state: &State, object: &Object) -> Vec<String> {
+    if let Some(generation) = object
+        .target_generation()
+        .filter(|_| object.is_idle() && serves_from_zero(object))
+    {
+        let ports = generation.templates.iter().flat_map(|it| &it.ports);
+        return Vec::from_iter(BTreeSet::from_iter(ports.map(|it| it.name.clone())));
+    }
     let is_running = |it: &_| object.has_ports() && state.counts_of(*it).running > 0;
     let Some(workload) = object.workload.filter(is_running) else {
         return Vec::new();

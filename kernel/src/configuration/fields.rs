@@ -9,6 +9,8 @@ use kelson_model::config::{ConfigKind, ConfigValues, is_config_name};
 use kelson_model::object::Namespace;
 use kelson_trust::ExternalTls;
 
+use super::prometheus::Prometheus;
+
 /// The limit of a name that a manifest refers to.
 const MAX_NAME_BYTES: usize = 63;
 const MIN_WEBHOOK_SECRET: usize = 16;
@@ -38,6 +40,7 @@ pub(super) fn public_fields(kind: ConfigKind) -> &'static [&'static str] {
         ],
         ConfigKind::Git => &["url", "sources", "ca.pem", "known_hosts"],
         ConfigKind::Webhook => &[],
+        ConfigKind::Prometheus => &["url", "namespaces", "ca.pem"],
         ConfigKind::Registry => &["mirrors", "insecure", "ca.pem", "namespaces"],
         ConfigKind::LogSink => &[
             "url",
@@ -59,6 +62,7 @@ fn secret_fields(kind: ConfigKind) -> &'static [&'static str] {
         ConfigKind::Webhook => &["secret"],
         ConfigKind::Registry => &["credentials"],
         ConfigKind::LogSink => &["headers", "client.pem"],
+        ConfigKind::Prometheus => &["token", "username", "password", "client.pem"],
     }
 }
 
@@ -95,7 +99,7 @@ pub(crate) fn set_field(
         ));
     }
     if value.contains('\n')
-        && (SINGLE_LINE.contains(&field) || (kind, field) == (ConfigKind::LogSink, "url"))
+        && (SINGLE_LINE.contains(&field) || field == "url" && kind != ConfigKind::Git)
     {
         return Err(format!("`{field}` must be a single line"));
     }
@@ -147,6 +151,7 @@ pub(crate) fn validate(kind: ConfigKind, name: &str, values: &ConfigValues) -> R
             .map(drop)
             .map_err(|it| it.to_string()),
         ConfigKind::LogSink => validate_sink(values),
+        ConfigKind::Prometheus => Prometheus::new(values).map(drop),
     }
 }
 

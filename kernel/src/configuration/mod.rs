@@ -4,5 +4,6 @@
 pub(crate) mod apply;
 pub(crate) mod entries;
 pub(crate) mod fields;
+pub(crate) mod prometheus;
 pub(crate) mod record_export;
 mod sink_health;

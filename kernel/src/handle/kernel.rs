@@ -18,6 +18,7 @@ use tokio::sync::watch;
 
 use crate::handle::cluster_clock::ClusterClock;
 use crate::handle::config::KernelConfig;
+use crate::handle::load_reports::LoadReports;
 use crate::handle::local_config::LocalConfig;
 use crate::handle::proposals::SubmitError;
 use crate::handle::status_batching::StatusBatcher;
@@ -104,6 +105,7 @@ pub(crate) struct Inner {
     memory: Mutex<RoundMemory>,
     sessions: Sessions,
     status_batcher: StatusBatcher,
+    load_reports: LoadReports,
     /// Agent liveness, tracked only on the leader.
     liveness: Mutex<Option<LivenessTable>>,
     /// Progress of the blob handoff for a requested membership change.
@@ -179,6 +181,7 @@ impl Kernel {
             memory: Mutex::default(),
             sessions: Sessions::default(),
             status_batcher: StatusBatcher::default(),
+            load_reports: LoadReports::default(),
             liveness: Mutex::default(),
             blob_handoff: tokio::sync::Mutex::default(),
             watchdog,
@@ -256,6 +259,11 @@ impl Kernel {
             return WallTime(self.now().0);
         }
         self.inner.wall.now()
+    }
+
+    /// The hub through which load reports reach the autoscaler.
+    pub(crate) fn load_reports(&self) -> &LoadReports {
+        &self.inner.load_reports
     }
 
     /// This member's cluster clock.

@@ -6,6 +6,7 @@ pub(crate) mod cluster_clock;
 pub(crate) mod config;
 pub(crate) mod kernel;
 pub(crate) mod leader_term;
+pub(crate) mod load_reports;
 pub(crate) mod local_config;
 pub(crate) mod node_queries;
 pub(crate) mod proposals;

@@ -87,7 +87,7 @@ impl Kernel {
         Ok(())
     }
 
-    async fn prefetch_requests(
+    pub(super) async fn prefetch_requests(
         &self,
         key: &ObjectKey,
         template: &TaskTemplate,
@@ -123,7 +123,7 @@ impl Kernel {
         Ok(requests)
     }
 
-    async fn prefetch_on(
+    pub(super) async fn prefetch_on(
         &self,
         agent: AgentId,
         name: String,

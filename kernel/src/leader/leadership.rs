@@ -62,7 +62,7 @@ impl LeaderLoop {
     }
 
     /// The loops that every leader runs: frameworks, rounds, isolation, leases, evictions, Routes,
-    /// memory quotas, backups, membership, clocks, blobs and upgrades.
+    /// memory quotas, autoscaling, backups, membership, clocks, blobs and upgrades.
     pub fn defaults() -> Vec<Self> {
         let transfer = TransferAttempts::default();
         vec![
@@ -100,8 +100,11 @@ impl LeaderLoop {
                 Ok(())
             }),
             Self::new("memory quotas", run_memory_quotas),
+            Self::new("autoscaler", super::autoscaler::run_autoscaler),
             Self::new("backups", run_backups),
+            Self::new("idle images", crate::images::run_keep_warm),
             Self::new("alerts", super::alerts::run_alerts),
+            Self::new("canary analysis", super::canary::run_canaries),
             Self::new("volume transfers", super::transfers::run_transfers),
             Self::new("volume holds", super::transfers::run_holds),
             Self::new("members", run_membership),

@@ -2,6 +2,8 @@
 //! clock checks, evictions and upgrades. `leadership.rs` starts and stops them with each term.
 
 mod alerts;
+mod autoscaler;
+mod canary;
 mod clock_skew;
 mod evictions;
 mod frameworks;

@@ -9,9 +9,9 @@ use prometheus_client::registry::Registry;
 
 use super::{Number, register};
 
-type Labels = Vec<(&'static str, String)>;
+pub(super) type Labels = Vec<(&'static str, String)>;
 
-fn labels(key: &ObjectKey, extra: Option<(&'static str, &str)>) -> Labels {
+pub(super) fn labels(key: &ObjectKey, extra: Option<(&'static str, &str)>) -> Labels {
     let own = [
         ("namespace", key.namespace.as_str()),
         ("kind", &key.kind),

@@ -196,6 +196,7 @@ impl Command {
             | Self::AskFetch(_)
             | Self::RecordNotified(_)
             | Self::RecordAlerts(_)
+            | Self::Scale(_)
             | Self::RecordRouteStatuses(_)
             | Self::RecordAcme(_)
             | Self::RecordShipping(_)

@@ -537,6 +537,12 @@ impl Command {
                 let namespace = set.object.namespace.clone();
                 (Role::Operator, AccessScope::In(namespace))
             }
+            Self::CallFramework(call)
+                if state.cluster_version >= 4
+                    && call.verb == crate::command::CallFramework::ANALYSIS =>
+            {
+                (Role::Member, AccessScope::ClusterWide)
+            }
             Self::CallFramework(call) => {
                 let namespace = call.namespace.clone();
                 (Role::Operator, AccessScope::In(namespace))
@@ -652,6 +658,7 @@ impl Command {
             | Self::SetClock(_)
             | Self::RecordNotified(_)
             | Self::RecordAlerts(_)
+            | Self::Scale(_)
             | Self::RecordRouteStatuses(_)
             | Self::RecordAcme(_)
             | Self::RecordShipping(_)

@@ -438,6 +438,9 @@ fn explain_empty(state: &State, object: &Object) -> Option<Explanation> {
             "only tasks on unreachable agents are left; they get traffic while they answer",
         ));
     }
+    if object.is_idle() {
+        return None;
+    }
     let counts: Vec<String> = counts
         .iter()
         .map(|(name, count)| format!("{count} {name}"))

@@ -3,6 +3,7 @@
 
 pub(crate) mod policy_history;
 mod revisions;
+mod scale;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -22,6 +23,7 @@ use serde::Deserialize;
 use serde_json::{Map, Value};
 
 pub use self::revisions::Rollback;
+pub use self::scale::ScaleState;
 
 /// One object.
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
@@ -77,6 +79,9 @@ pub struct Object {
     /// A user's rollback, which lasts until git changes the specification.
     #[serde(skip)]
     pub rollback: Option<Arc<Rollback>>,
+    /// Present while the autoscaler sets its count.
+    #[serde(skip)]
+    pub scale: Option<Arc<ScaleState>>,
 }
 
 /// One generation of a specification.
@@ -477,6 +482,7 @@ pub(crate) mod tests {
             written: None,
             row_changed: Index(0),
             rollback: None,
+            scale: None,
         };
         object.put_spec(
             &spec,

@@ -1,6 +1,7 @@
 //! Builds the API's JSON reports from the state.
 
 mod agent_pools;
+mod autoscale;
 mod backups;
 mod conditions;
 mod node_conditions;
@@ -349,6 +350,7 @@ pub fn object_status(state: &State, object: &Object) -> ObjectStatus {
         explain_rollback(object),
         explain_pending_revocation(state, object),
         explain_backups(state, &object.key),
+        autoscale::explain_condition(object),
     ];
     let (reason, message) =
         notes
@@ -376,6 +378,7 @@ pub fn object_status(state: &State, object: &Object) -> ObjectStatus {
         rollout: rollout.map(|state| Rollout { state }),
         standing: kernel_condition(state, object),
         total_restarts: state.total_restarts(object),
+        autoscale: autoscale::status(state, object),
         rollback: object.rollback.as_ref().map(|it| it.status.clone()),
     }
 }

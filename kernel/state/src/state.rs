@@ -13,6 +13,7 @@ mod agent_loss;
 mod alerts;
 mod aliases;
 mod audit_log;
+mod autoscale;
 mod backup_restore;
 mod backups;
 mod blob_references;
@@ -104,6 +105,7 @@ use crate::tasks::{Shape, TaskRef, Tasks};
 
 pub use self::agent_loss::{LEASE, Losses};
 pub use self::audit_log::AuditLog;
+pub(crate) use self::autoscale::decision_event;
 pub use self::claims::EVICTION_NOTICE;
 pub(crate) use self::claims::{CLAIM_TTL, REBALANCE_TIMEOUT};
 pub(crate) use self::drift_size_limits::{open_bytes, truncate_healed};

@@ -2,8 +2,10 @@
 
 use std::time::Duration;
 
+use futures_util::FutureExt as _;
 use kelson_proto::v1;
 use kelson_proto::v1::agents_client::AgentsClient;
+use prost::Message as _;
 use tokio::sync::mpsc;
 use tokio_stream::StreamExt;
 use tokio_stream::wrappers::ReceiverStream;
@@ -77,6 +79,30 @@ impl Session {
             tokio::select! {
                 _ = ticks.tick() => if !self.say_beat(1).await { return },
                 down = self.down.next() => if !matches!(down, Some(Ok(_))) { return },
+            }
+        }
+    }
+
+    /// Answers each request stream with the next CPU usage of task 1.
+    pub(crate) async fn serve_cpu_usage(mut self, mut usages: impl Iterator<Item = u64>) {
+        let (streams, mut frames) = kelson_proto::Streams::new();
+        while let Some(Ok(down)) = self.down.next().await {
+            if let Some(v1::kernel_message::Message::Stream(frame)) = down.message
+                && let Some((_, stream)) = streams.receive(frame)
+            {
+                let tasks = vec![v1::TaskUsage {
+                    task: 1,
+                    milli_cpus: usages.next().unwrap(),
+                    ..v1::TaskUsage::default()
+                }];
+                let report = v1::UsageReport { tasks }.encode_to_vec();
+                stream.accept().await.unwrap();
+                stream.send(report.into()).await.unwrap();
+                stream.close(Ok(()));
+            }
+            while let Some(Some(frame)) = frames.next().now_or_never() {
+                let message = Some(v1::agent_message::Message::Stream(frame));
+                self.up.send(v1::AgentMessage { message }).await.unwrap();
             }
         }
     }

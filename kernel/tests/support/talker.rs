@@ -24,7 +24,8 @@ use super::NoFork;
 /// A sandbox whose components are text: `describe NAME BYTES` brings a kind with a schema of that
 /// size, `fail NAME BYTES` cannot be loaded, and `hang NAME BYTES` is compiled until the test lets
 /// go of it, where it holds it at all. Their schedulers want one task of each workload, and launch
-/// it where they are offered room.
+/// it where they are offered room. `autoscale NAME BYTES` brings a kind that can be autoscaled,
+/// whose workloads get no task while `instances` is 0.
 #[derive(Default)]
 pub(crate) struct Talker {
     pub(crate) hanging: Mutex<Option<Receiver<()>>>,
@@ -62,9 +63,12 @@ impl SchedulerHost for Talker {
             version: "1".to_owned(),
             kinds: vec![KindDescription {
                 kind: name.to_owned(),
-                schema: json!({"description": text}),
+                schema: match verb {
+                    "autoscale" => json!({"x-kelson-autoscale": true}),
+                    _ => json!({"description": text}),
+                },
                 templates: vec![String::new()],
-                count: None,
+                count: (verb == "autoscale").then(|| "/instances".to_owned()),
             }],
             config_schema: None,
         })
@@ -105,7 +109,13 @@ impl SchedulerHost for Talker {
         let wanting = rows
             .workloads
             .iter()
-            .filter(|row| !served.contains(&row.id));
+            .filter(|row| !served.contains(&row.id))
+            .filter(|row| {
+                !request
+                    .view
+                    .spec(row.id, row.generation)
+                    .is_some_and(|it| it.contains("\"instances\":0"))
+            });
         let demand = wanting.map(|row| Demand {
             key: row.id.0,
             workload: row.id,
@@ -187,18 +197,23 @@ fn desired(key: ObjectKey, spec: Value) -> DesiredObject {
 
 /// Accepts each as a part of its own.
 pub(crate) async fn accept(kernel: &Kernel, objects: Vec<DesiredObject>) {
+    accept_in_parts(kernel, objects, 1).await;
+}
+
+/// Accepts a revision whose parts have `size` objects.
+pub(crate) async fn accept_in_parts(kernel: &Kernel, objects: Vec<DesiredObject>, size: usize) {
     let state = kernel.state();
     let revision: Revision = format!("{:040x}", state.index.0).parse().unwrap();
     let source = state.sources.get("dev");
     let count = u32::try_from(objects.len()).unwrap();
     let mut requests: Vec<Request> = (0..)
-        .zip(objects)
-        .map(|(part, object)| {
+        .zip(objects.chunks(size))
+        .map(|(part, objects)| {
             Request::Stage(Stage {
                 source: "dev".to_owned(),
                 revision: revision.clone(),
                 part,
-                objects: vec![object],
+                objects: objects.to_vec(),
                 prune: Vec::new(),
             })
         })
@@ -207,7 +222,7 @@ pub(crate) async fn accept(kernel: &Kernel, objects: Vec<DesiredObject>) {
         source: "dev".to_owned(),
         revision: revision.clone(),
         previous: source.and_then(|source| source.applied.clone()),
-        parts: count,
+        parts: u32::try_from(objects.len().div_ceil(size)).unwrap(),
         prune: Vec::new(),
         going: 0,
         released: Vec::new(),

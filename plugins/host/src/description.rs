@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use kelson_model::autoscale;
 use kelson_model::framework::{Description, KindDescription};
 use kelson_model::namespace::NAMESPACE;
 use kelson_model::object::is_valid_name;
@@ -88,6 +89,12 @@ fn check_kind(description: &KindDescription) -> Result<(), String> {
         return Err(format!("the schema of {kind} is not an object"));
     }
     RestartRule::of(description).map_err(|error| format!("{kind}: {error}"))?;
+    if autoscale::is_enabled(schema) && count.as_ref().is_none_or(String::is_empty) {
+        return Err(format!(
+            "{kind}: {} needs a count field",
+            autoscale::KEYWORD
+        ));
+    }
     if templates.len() > MAX_TEMPLATES {
         return Err(format!("{kind} has more than {MAX_TEMPLATES} templates"));
     }

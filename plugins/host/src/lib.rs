@@ -19,6 +19,7 @@
 //! Read next: `host.rs` (the interface), `instance.rs` (one call), `outcome.rs` (validation),
 //! `limits.rs` (the limits).
 
+mod autoscale;
 mod bindings;
 mod cache;
 mod cache_location;

@@ -11,7 +11,7 @@ use kelson_model::template_reader::TemplateReader;
 use kelson_scheduler_api::Problem;
 use serde_json::{Map, Value, json};
 
-use crate::{limits, run_fields, runtime_fields, storage_fields};
+use crate::{autoscale, limits, run_fields, runtime_fields, storage_fields};
 
 /// Reports whether a scheduler provides a variable to a template's tasks.
 type IsProvided<'a> = dyn FnMut(&str) -> bool + 'a;
@@ -67,6 +67,7 @@ pub(crate) fn problems(
         );
     }
     storage_fields::check_mounted_volumes(spec, reader, &mut all);
+    all.extend(kind.and_then(|it| autoscale::check(spec, it)));
     all
 }
 

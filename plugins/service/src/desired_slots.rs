@@ -1,5 +1,5 @@
-//! Chooses a Service's desired slots. They are 0 to `instances` - 1 unless it sets `killSelection`;
-//! then they are the slots of the retained tasks plus the lowest free ones.
+//! Chooses a Service's desired slots. They are 0 to `instances` - 1 unless it sets `killSelection`
+//! or `autoscale`; then they are the slots of the retained tasks plus the lowest free ones.
 
 use std::collections::BTreeMap;
 
@@ -8,6 +8,7 @@ use schemars::JsonSchema;
 use serde::Deserialize;
 
 use crate::spec::Spec;
+use crate::view::TargetVersion;
 
 /// Maximum number of instances for which agent attributes are read, which costs fuel.
 const MAX_BALANCED: usize = 4000;
@@ -44,14 +45,20 @@ impl DesiredSlots {
     }
 
     /// Selects the most valuable slots. The others have no live task afterwards, so the selection
-    /// is stable.
-    pub(crate) fn select(spec: &Spec, tasks: &[&Task], work: &mut Work<'_, '_>) -> Self {
+    /// is stable. `new_share` is how many slots with the target version to retain.
+    pub(crate) fn select(
+        spec: &Spec,
+        tasks: &[&Task],
+        new_share: Option<u32>,
+        work: &mut Work<'_, '_>,
+    ) -> Self {
         let (instances, cluster) = (spec.instances, work.cluster);
         let rank = |task: &&Task| Rank {
             value: TaskValue::for_task(task, cluster),
+            version: VersionValue::Neutral,
             before: 0,
             age: match spec.selection {
-                Selection::Highest => 0,
+                Selection::Highest => spec.autoscale.as_ref().map_or(0, |it| it.idleness_of(task)),
                 Selection::Youngest => task.id,
                 Selection::Oldest => u64::MAX - task.id,
             },
@@ -63,6 +70,10 @@ impl DesiredSlots {
         let by_slot = BySlot(tasks);
         let mut ranks: Vec<_> = by_slot.filter_map(|it| it.iter().map(rank).min()).collect();
         if ranks.len() > wanted {
+            if let Some(share) = new_share {
+                let target = TargetVersion::for_workload(&work.row).template_id;
+                rank_versions(&mut ranks, tasks, target, (share, instances));
+            }
             if let Some(attribute) = spec
                 .group_by
                 .as_ref()
@@ -85,6 +96,25 @@ impl DesiredSlots {
         Self { instances, slots }
     }
 
+    /// Adds slots without a live task to the sorted `chosen`, until `count` desired slots are in
+    /// it. A canary's share then grows with a scale-up without replacing any task.
+    pub(crate) fn add_vacant(&self, chosen: &mut Vec<u32>, count: u32, tasks: &[&Task]) {
+        let live = Vec::from_iter(tasks.iter().filter(|it| it.is_live()).map(|it| it.slot));
+        let (present, others): (Vec<u32>, Vec<u32>) = self
+            .slots()
+            .partition(|it| chosen.binary_search(it).is_ok());
+        let missing = usize::try_from(count)
+            .unwrap_or(usize::MAX)
+            .saturating_sub(present.len());
+        chosen.extend(
+            others
+                .into_iter()
+                .filter(|it| live.binary_search(it).is_err())
+                .take(missing),
+        );
+        chosen.sort_unstable();
+    }
+
     /// Whether there are gaps.
     pub(crate) fn has_gaps(&self) -> bool {
         !self.slots.is_empty()
@@ -101,11 +131,48 @@ impl DesiredSlots {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 struct Rank {
     value: TaskValue,
+    version: VersionValue,
     /// The number of earlier slots with the same `groupBy` value.
     before: u32,
     age: u64,
     slot: u32,
     agent: u32,
+}
+
+/// The value of a slot to the rollout in progress, highest first.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum VersionValue {
+    WithinShare,
+    Neutral,
+    BeyondShare,
+}
+
+/// Keeps a scale-down from undoing a rollout, or from raising the share of a canary.
+fn rank_versions(
+    ranks: &mut [Rank],
+    tasks: &[&Task],
+    template_id: u64,
+    (share, instances): (u32, u32),
+) {
+    let new = tasks
+        .iter()
+        .filter(|it| it.template_id == template_id && !it.is_stop_asked);
+    let new = Vec::from_iter(new.map(|it| it.slot));
+    ranks.sort_unstable();
+    let updated = ranks
+        .iter_mut()
+        .filter(|it| new.binary_search(&it.slot).is_ok());
+    for (rank, index) in updated.zip(0_u32..) {
+        rank.version = if index < share {
+            VersionValue::WithinShare
+        } else {
+            VersionValue::BeyondShare
+        };
+        // Dropping a failing canary would restart its deadline in another slot.
+        if index == 0 && share < instances {
+            rank.value = TaskValue::Serves;
+        }
+    }
 }
 
 /// Ranks slots round-robin across the values of an attribute.

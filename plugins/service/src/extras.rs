@@ -1,5 +1,6 @@
-//! The stored state of a Service with sidecars, actions, a `killSelection` or an unready task. It
-//! is one value, so any other Service costs one read after a restore and none later.
+//! The stored state of a Service with sidecars, actions, autoscaling, a `killSelection` or an
+//! unready task. It is one value, so any other Service costs one read after a restore and none
+//! later.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -7,6 +8,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::group_placement::GroupPlacement;
 use crate::runs::Runs;
+use crate::scaling::Scaling;
 use crate::sidecars::SidecarHistory;
 
 /// Its key in the workload's state.
@@ -23,7 +25,7 @@ pub(crate) struct Extras {
     /// Whether its slots have gaps. They persist if `killSelection` is removed, because closing
     /// them would stop tasks.
     pub(crate) has_gaps: bool,
-    /// The gate failure for which the newest generation is rolled back.
+    /// The failure of a gate or an analysis for which the newest generation is rolled back.
     pub(crate) failed_gate: Option<String>,
     /// Since when a good generation has had a running task that does not serve. No row shows that.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -31,4 +33,6 @@ pub(crate) struct Extras {
     /// The generations that get no traffic.
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     pub(crate) standby: BTreeSet<u64>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) scaling: Option<Scaling>,
 }

@@ -9,6 +9,8 @@
 //! connects turns and plans, `groups.rs` for sidecars, `gates.rs` and `manifest.rs`.
 
 mod actions;
+mod analysis;
+mod analysis_run;
 mod containers;
 mod deadline;
 mod desired_slots;
@@ -20,6 +22,7 @@ mod lanes;
 mod manifest;
 mod plan;
 mod runs;
+mod scaling;
 mod schema;
 mod service;
 mod sidecars;
@@ -32,9 +35,11 @@ mod validate;
 mod view;
 
 pub use actions::Action;
+pub use analysis::Analysis;
 pub use desired_slots::{DesiredSlots, Selection};
 pub use group_placement::GroupResources;
 pub use plan::{Plan, plan_workload};
+pub use scaling::{Autoscale, ScaleUp};
 pub use service::Service;
 pub use sidecars::Sidecars;
 pub use spec::{OnFailure, Spec, Update};

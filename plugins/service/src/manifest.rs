@@ -16,8 +16,9 @@ use crate::steps::Step;
 #[derive(Deserialize, JsonSchema)]
 #[serde(rename = "Service", rename_all = "camelCase")]
 #[schemars(extend("x-kelson-restart-in-place" = {"templates": ["", "/sidecars/*"]}))]
+#[schemars(extend("x-kelson-autoscale" = true))]
 pub(crate) struct Manifest {
-    /// Number of instances.
+    /// Number of instances. With autoscale, only the initial number.
     #[serde(default = "one")]
     #[schemars(range(max = 20_000))]
     pub(crate) instances: u32,
@@ -97,7 +98,8 @@ pub(crate) struct Update {
     #[serde(skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(max = 16))]
     pub(crate) steps: Vec<Step>,
-    /// Whether to roll back or pause when the progress deadline passes or a gate fails.
+    /// Whether to roll back or pause when the progress deadline passes, or a gate or an analysis
+    /// fails.
     pub(crate) on_failure: OnFailure,
 }
 

@@ -16,10 +16,12 @@
 use kelson_sdk::{Backoff, BySlot, Check, Clearing, Fit, KillReason, Successors, Task, TaskState};
 
 use crate::deadline::{OFFER_GRACE, RolloutClock};
+use crate::scaling::{ACTIVATION_GRACE, failed_start, fallback_slots, is_unproven};
 use crate::slots::Slot;
 use crate::spec::OnFailure;
 use crate::status::{
-    ServiceStatus, report_crash_loop, report_unplaceable, set_missing_offers, status_of,
+    ServiceStatus, report_crash_loop, report_failed_start, report_scale_up, report_unplaceable,
+    set_missing_offers, status_of,
 };
 use crate::view::{SlotState, Start, View};
 
@@ -32,7 +34,7 @@ pub struct Plan {
     pub forgets: Vec<u64>,
     /// Slots to fill from offers, most urgent first; those without an offer are demand.
     pub starts: Vec<Start>,
-    /// During a traffic hold, the slots that need a task of the good version.
+    /// The slots that need a task of the good version, because the new one cannot serve yet.
     pub serving_starts: Vec<u32>,
     /// The first slot whose task keeps running because its successor cannot be placed.
     pub blocked: Option<u32>,
@@ -40,6 +42,8 @@ pub struct Plan {
     pub wake_at: Option<u64>,
     /// Whether all slots that want the newest version have it, and there are instances.
     pub is_reached: bool,
+    /// Whether a slot that a scale-up has added is not available yet.
+    pub is_scaling_up: bool,
     /// Whether the newest generation has proved itself.
     pub is_good: bool,
     /// Whether the newest generation should be quarantined.
@@ -60,6 +64,7 @@ impl Plan {
     pub(crate) fn include(&mut self, serving: Self) {
         self.kills.extend(serving.kills);
         self.forgets.extend(serving.forgets);
+        self.is_scaling_up |= serving.is_scaling_up;
         self.serving_starts = serving.starts.iter().map(|it| it.slot).collect();
         self.wake_at = self.wake_at.into_iter().chain(serving.wake_at).min();
     }
@@ -79,11 +84,11 @@ impl Plan {
 pub fn plan_workload<'a>(view: &View<'_>, tasks: &'a [&'a Task]) -> Plan {
     let mut plan = Plan::default();
     let mut seats = Vec::with_capacity(usize::try_from(view.spec.instances).unwrap_or(0));
-    let mut tasks = BySlot(tasks);
+    let (all, mut tasks) = (tasks, BySlot(tasks));
     let mut has_stale = false;
     for number in view.roster.slots() {
         while let Some(surplus) = tasks.next_below(number) {
-            clear_surplus(surplus, &mut plan);
+            clear_surplus(view, surplus, &mut plan);
         }
         let own = tasks.next_at(number);
         if let Some(seat) = simple_slot(view, number, own) {
@@ -94,7 +99,7 @@ pub fn plan_workload<'a>(view: &View<'_>, tasks: &'a [&'a Task]) -> Plan {
             seats.push(seat);
         }
     }
-    clear_surplus(tasks.0, &mut plan);
+    clear_surplus(view, tasks.0, &mut plan);
     let clock = RolloutClock::new(view, &seats);
     if clock.is_overdue && may_roll_back(view) {
         plan.should_roll_back = true;
@@ -108,16 +113,23 @@ pub fn plan_workload<'a>(view: &View<'_>, tasks: &'a [&'a Task]) -> Plan {
         surge(view, &clock, &seats, &mut plan);
     }
     plan.counted_from = clock.counted_from_now(view);
-    conclude(view, &clock, &seats, &mut plan);
+    conclude(view, &clock, (&seats, all), &mut plan);
+    if let Some((task, status)) = failed_start(view, all).zip(plan.status.as_mut()) {
+        plan.forgets.retain(|it| *it != task.id);
+        report_failed_start(status, view, task);
+    }
     plan
 }
 
 /// Stops and forgets the tasks of surplus slots.
-fn clear_surplus(surplus: &[&Task], plan: &mut Plan) {
+fn clear_surplus(view: &View<'_>, surplus: &[&Task], plan: &mut Plan) {
+    // At a count of 0, no other task has the logs of a version that was rolled back.
+    let keeps_failed = view.want.is_rollback && view.spec.autoscale.is_some();
     for task in surplus {
         match task.clearing() {
             Clearing::Kill => plan.kills.push((task.id, KillReason::ScaledDown)),
             Clearing::Wait => {}
+            Clearing::Forget if keeps_failed && task.template_id == view.row.template_id => {}
             Clearing::Forget => plan.forgets.push(task.id),
         }
     }
@@ -195,7 +207,12 @@ fn prune_slot<'a>(view: &View<'_>, mut slot: Slot<'a>, plan: &mut Plan) -> SlotS
     // An attempt older than the stale task is no evidence about its successor. Nor does an attempt
     // hold a place in a surge that is no longer allowed.
     let may_surge = view.leeway().surge > 0;
-    let is_beside = |tried: &&Task| stale.is_none_or(|stale| may_surge && tried.id > stale.id);
+    let is_beside = |tried: &&Task| {
+        let is_current = tried.generation == view.want.generation;
+        stale.is_none_or(|stale| {
+            may_surge && (tried.id > stale.id || is_current && may_be_fallback(view, stale))
+        })
+    };
     slot.last_try = slot.last_try.filter(is_beside);
     let is_fresh_working = fresh.is_some_and(works);
     let is_complete = view.spec.is_success_final
@@ -216,12 +233,20 @@ fn prune_slot<'a>(view: &View<'_>, mut slot: Slot<'a>, plan: &mut Plan) -> SlotS
     }
 }
 
+/// Whether a task may have been started for [`fallback_slots`].
+fn may_be_fallback(view: &View<'_>, task: &Task) -> bool {
+    view.spec.autoscale.is_some()
+        && is_unproven(view.row)
+        && view.row.good_template_id == Some(task.template_id)
+}
+
 /// Whether a stale task has value: an older version is healthy, the target version may become so,
 /// it restarts in place, or its agent is unreachable and its health unknown.
 fn is_worth_keeping(view: &View<'_>, task: &Task) -> bool {
     task.template_id == view.template_of(task.slot)
         || task.state == TaskState::Running && task.health == Check::Healthy
         || !view.cluster.is_reachable(task.agent)
+        || may_be_fallback(view, task)
         || (view.restart_of)(task.id).is_some()
 }
 
@@ -321,9 +346,13 @@ fn fill(view: &View<'_>, clock: &RolloutClock, seats: &[SlotState<'_>], plan: &m
     let last_due = first_unready
         .flatten()
         .map_or(u32::MAX, |it| it.slot.number);
+    let fallbacks = fallback_slots(view, seats);
+    plan.serving_starts
+        .extend(fallbacks.keys().filter(|it| **it <= last_due));
     for seat in seats
         .iter()
         .filter(|seat| seat.is_open() && seat.stale.is_none() && is_clear(seat))
+        .filter(|seat| fallbacks.is_empty() || fallbacks.get(&seat.slot.number) != Some(&false))
         .filter(|seat| seat.slot.number <= last_due || !seat.slot.tasks.is_empty())
     {
         start(view, clock, seat, plan);
@@ -357,19 +386,42 @@ fn start(view: &View<'_>, clock: &RolloutClock, seat: &SlotState<'_>, plan: &mut
         plan.wake(retry_at);
         return;
     }
+    let added_at = view.scale_up.map_or(0, |it| it.at);
     plan.starts.push(Start {
         slot: seat.slot.number,
-        since: seat.slot.moved_at.max(clock.from).max(retry_at),
+        since: seat
+            .slot
+            .moved_at
+            .max(clock.from)
+            .max(retry_at)
+            .max(added_at),
     });
 }
 
 /// Decides whether the generation is good, and sets the status and the next wake-up.
-fn conclude(view: &View<'_>, clock: &RolloutClock, seats: &[SlotState<'_>], plan: &mut Plan) {
-    let is_done = plan.kills.is_empty() && seats.iter().all(|seat| seat.is_done(view));
+fn conclude(
+    view: &View<'_>,
+    clock: &RolloutClock,
+    (seats, tasks): (&[SlotState<'_>], &[&Task]),
+    plan: &mut Plan,
+) {
+    let is_scaling_down =
+        |it: &(u64, KillReason)| view.spec.autoscale.is_some() && it.1 == KillReason::ScaledDown;
+    let is_quiet = plan.kills.iter().all(is_scaling_down);
+    let is_done = is_quiet && seats.iter().all(|seat| seat.is_done(view));
+    plan.is_scaling_up = view.scale_up.is_some() && seats.iter().any(|it| it.is_being_added(view));
+    let targeted = || {
+        seats
+            .iter()
+            .filter(|it| view.reach.is_none_or(|reach| reach.has(it.slot.number)))
+    };
+    let is_only_scaling =
+        plan.is_scaling_up && targeted().all(|it| it.is_done(view) || it.is_being_added(view));
+    let is_otherwise_done = is_only_scaling && targeted().any(|it| it.is_done(view));
     // With zero instances, a version is unproven unless it was good before.
     let has_run = !seats.is_empty() || view.row.good_template_id == Some(view.row.template_id);
-    plan.is_reached = clock.is_done && !seats.is_empty();
-    plan.is_good = is_done
+    plan.is_reached = clock.is_done && !seats.is_empty() || is_otherwise_done;
+    plan.is_good = (is_done || is_quiet && is_otherwise_done)
         && view.reach.is_none()
         && has_run
         && !view.want.is_rollback
@@ -397,7 +449,18 @@ fn conclude(view: &View<'_>, clock: &RolloutClock, seats: &[SlotState<'_>], plan
     {
         plan.wake(deadline);
     }
-    let mut status = status_of(view, clock, seats, &plan.starts, is_done);
+    let mut status = status_of(view, clock, seats, tasks, &plan.starts, is_done);
+    if let Some(scale_up) = view.scale_up.filter(|_| plan.is_scaling_up) {
+        plan.wake(scale_up.expiry(view.spec));
+        let until = match seats.iter().any(|it| it.is_fresh_working) {
+            true => scale_up.expiry(view.spec),
+            false => scale_up.at.saturating_add(ACTIVATION_GRACE),
+        };
+        if is_quiet && is_only_scaling && !is_unproven(view.row) && view.now < until {
+            report_scale_up(&mut status);
+            plan.wake(until);
+        }
+    }
     for seat in seats.iter().filter(|seat| seat.is_fresh_proved) {
         let min_healthy = view.spec.update.min_healthy;
         if let Some(task) = seat.fresh.filter(|task| task.attempts > Backoff::LOOP)

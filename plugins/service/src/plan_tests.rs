@@ -14,6 +14,8 @@ const NOW: u64 = 1_000_000;
 fn spec(instances: u32) -> Spec {
     Spec {
         instances,
+        specified_instances: instances,
+        autoscale: None,
         backoff: Backoff {
             initial: Span(1000),
             factor: 1.15,
@@ -118,6 +120,7 @@ fn plan_at(row: &Workload, spec: &Spec, tasks: &[Task], unreachable: Option<u32>
         spec,
         roster: &crate::DesiredSlots::contiguous(spec.instances),
         reach: None,
+        scale_up: None,
         must_stop_first: false,
         failed_gate: None,
         culprits: &Default::default(),

@@ -12,11 +12,12 @@ use kelson_sdk::{
 
 use crate::desired_slots::{DesiredSlots, Selection};
 use crate::extras::{EXTRAS, Extras};
-use crate::gates::{Gates, Verdict};
+use crate::gates::Gates;
 use crate::group_placement::GroupPlacement;
 use crate::groups::{self, Groups};
 use crate::lanes::Lanes;
 use crate::plan::{Plan, plan_workload};
+use crate::scaling::Scaling;
 use crate::spec::{OnFailure, Ports, Spec};
 use crate::status::unreadable;
 use crate::steps::{self, Progress, RolloutScope};
@@ -76,6 +77,13 @@ impl Scheduler for Service {
 
     fn turn(&mut self, cluster: &Cluster, turn: &mut Turn<'_>) -> Result<(), String> {
         groups::answer_port_requests(cluster, turn);
+        self.tending.for_changed_rows(cluster, |row, cache| {
+            // A quarantine can put the autoscaling policy of the good generation back in force.
+            let is_rollback = TargetVersion::for_workload(row).is_rollback;
+            (cache.specs).retain(|(generation, it)| {
+                *generation == row.generation && it.autoscale.is_none() && !is_rollback
+            });
+        });
         self.tending.turn(cluster, turn, |cache, work| {
             if let Err(error) = cache.reconcile(work) {
                 let want = TargetVersion::for_workload(&work.row);
@@ -185,19 +193,29 @@ impl ServiceCache {
         if !want.is_rollback {
             pass.extras.failed_gate = None;
         }
-        let roster = desired_slots(work, &spec, pass);
         let progress = Progress::current(&work.row, &spec.steps, work.turn);
+        let step = progress.as_ref().and_then(|it| it.step(&spec.steps));
+        let instances = spec
+            .autoscale
+            .as_ref()
+            .map(|it| it.instances(&work.row, spec.update.leeway.away, step));
+        let instances = instances.unwrap_or(spec.specified_instances);
+        let instances = step.map_or(instances, |it| it.instances(&spec, instances));
+        let spec = self.resize(want.generation, spec, instances);
+        pass.extras.scaling =
+            Scaling::next(pass.extras.scaling, &spec, pass.instances, work.turn.now);
+        let roster = desired_slots(work, &spec, pass, progress.as_ref());
         let gates = progress.as_ref().map(|it| it.gates(&spec.steps));
         let gates = gates.map_or_else(Gates::default, |it| {
             Gates::evaluate(work, &spec, it, (pass.gates, pass.instances))
         });
         let is_paused = progress.as_ref().is_some_and(Progress::is_paused);
-        if let Verdict::Failed(why) = &gates.verdict
+        if let Some((reason, why)) = progress.as_ref().and_then(|it| it.failure(&gates))
             && spec.update.on_failure == OnFailure::Rollback
             && !is_paused
         {
             pass.extras.failed_gate = Some(why.clone());
-            roll_back(work, "GateFailed", why);
+            roll_back(work, reason, &why);
             return self.reconcile_instances(work, pass);
         }
         let reach = progress.as_ref();
@@ -238,7 +256,11 @@ impl ServiceCache {
                     Some(&good),
                     Some(work.turn.now),
                 )?);
-                is_unserved = spec.instances > 0
+                is_unserved = spec
+                    .autoscale
+                    .as_ref()
+                    .map_or(spec.instances, |it| it.count)
+                    > 0
                     && !serving
                         .iter()
                         .any(|it| it.is_live() && work.cluster.is_working(it));
@@ -248,6 +270,9 @@ impl ServiceCache {
         if plan.should_roll_back {
             roll_back(work, "ProgressDeadline", "made no progress");
             return self.reconcile_instances(work, pass);
+        }
+        if let Some(scaling) = pass.extras.scaling.as_mut().filter(|_| !plan.is_scaling_up) {
+            scaling.scale_up = None;
         }
         if plan.is_good {
             work.turn.set_good_generation(id, generation);
@@ -270,7 +295,7 @@ impl ServiceCache {
                         .insert_str(0, "the old version has all traffic but no ready task; ");
                 }
             }
-            progress.advance(&spec.steps, standing, work);
+            progress.advance(&spec.steps, standing, pass.instances, work);
         }
         if let Some(status) = status {
             work.say(status);
@@ -303,7 +328,11 @@ impl ServiceCache {
         let before = std::mem::take(&mut pass.extras.placing);
         let unmet = self.start(work, pass.extras, &before, want.generation, &new)?;
         let mut had_offers = unmet.had_offers;
-        if let Some(good) = reach.map(|reach| reach.good_generation) {
+        if let Some(good) = work
+            .row
+            .good_generation
+            .filter(|_| reach.is_some() || !others.is_empty())
+        {
             had_offers |= (self.start(work, pass.extras, &before, good, &others)?).had_offers;
         }
         if plan.blocked.is_some() && !spec.template.has_volumes && spec.sidecars.count == 0 {
@@ -416,6 +445,7 @@ impl ServiceCache {
             spec: &spec,
             roster,
             reach,
+            scale_up: pass.extras.scaling.and_then(|it| it.scale_up),
             must_stop_first: self.is_port_shared(row, want, &spec.ports, tasks, turn) || is_crowded,
             is_port_fixed,
             name: work.name(),
@@ -447,6 +477,16 @@ impl ServiceCache {
         self.specs.retain(|(known, _)| *known == row.generation);
         self.specs.push((generation, Rc::clone(&spec)));
         Ok(spec)
+    }
+
+    /// Gives a cached specification this number of instances.
+    fn resize(&mut self, generation: u64, mut spec: Rc<Spec>, instances: u32) -> Rc<Spec> {
+        if instances != spec.instances {
+            self.specs.retain(|(known, _)| *known != generation);
+            Rc::make_mut(&mut spec).instances = instances;
+            self.specs.push((generation, Rc::clone(&spec)));
+        }
+        spec
     }
 
     /// Whether a task of another version may hold a requested static port. One whose specification
@@ -502,12 +542,26 @@ impl ServiceCache {
 }
 
 /// The desired slots of a Service.
-fn desired_slots(work: &mut Work<'_, '_>, spec: &Spec, pass: &mut Pass<'_>) -> DesiredSlots {
-    if spec.selection == Selection::Highest && !pass.extras.has_gaps {
+fn desired_slots(
+    work: &mut Work<'_, '_>,
+    spec: &Spec,
+    pass: &mut Pass<'_>,
+    progress: Option<&Progress>,
+) -> DesiredSlots {
+    // When the second instance of an analysis goes, the one with the target version must stay.
+    let is_single = spec.autoscale.is_none() && spec.specified_instances == 1;
+    let has_extra_slot = is_single && spec.instances > 1;
+    pass.extras.has_gaps |= has_extra_slot;
+    if spec.selection == Selection::Highest && spec.autoscale.is_none() && !pass.extras.has_gaps {
         return DesiredSlots::contiguous(spec.instances);
     }
-    let roster = DesiredSlots::select(spec, pass.instances, work);
-    pass.extras.has_gaps = roster.has_gaps();
+    let new_share = match progress.and_then(|it| it.step(&spec.steps)) {
+        _ if spec.autoscale.is_none() && !(is_single && pass.extras.has_gaps) => None,
+        Some(step) => Some(step.new_slots(spec, step.keep_old)),
+        None => (!progress.is_some_and(Progress::is_paused)).then_some(u32::MAX),
+    };
+    let roster = DesiredSlots::select(spec, pass.instances, new_share, work);
+    pass.extras.has_gaps = roster.has_gaps() || has_extra_slot;
     roster
 }
 

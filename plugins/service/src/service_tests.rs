@@ -32,6 +32,9 @@ mod acting;
 #[path = "desired_slots_tests.rs"]
 mod fewer;
 
+#[path = "scaling_tests.rs"]
+mod scaling;
+
 use world::{Behavior, World, member, spec, with};
 
 /// The version of an action that is a gate.

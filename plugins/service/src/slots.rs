@@ -31,6 +31,9 @@ impl<'a> Slot<'a> {
         };
         for task in tasks {
             slot.moved_at = slot.moved_at.max(task.state_since);
+            if view.scale_up.is_some_and(|it| it.supersedes(task)) {
+                continue;
+            }
             if task.state.is_terminal() {
                 if task.template_id == view.template_of(task.slot) {
                     slot.last_try = Some(task);

@@ -13,6 +13,7 @@ use crate::actions::Action;
 use crate::desired_slots::Selection;
 use crate::group_placement::GroupResources;
 use crate::manifest::{self, Manifest, RestartPolicy, StartOrder};
+use crate::scaling::Autoscale;
 use crate::sidecars::Sidecars;
 use crate::steps::Step;
 
@@ -21,6 +22,10 @@ use crate::steps::Step;
 pub struct Spec {
     /// How many tasks are wanted.
     pub instances: u32,
+    /// The count as specified. A rollout may want more.
+    pub specified_instances: u32,
+    /// Present if the autoscaler sets the count.
+    pub autoscale: Option<Autoscale>,
     /// The restart backoff.
     pub backoff: Backoff,
     /// Whether an instance that exits with status 0 is complete.
@@ -137,12 +142,16 @@ impl Spec {
             Constraint::GroupBy(attribute) => Some(attribute.clone()),
             Constraint::Agent | Constraint::Limit | Constraint::Other => None,
         });
+        let autoscale = Autoscale::read(spec, manifest.instances);
+        let rollout_size = manifest.instances.max(autoscale.is_some().into());
         Ok(Self {
             instances: manifest.instances,
+            specified_instances: manifest.instances,
+            autoscale,
             backoff: manifest.restart.backoff,
             is_success_final: manifest.restart.policy == Some(RestartPolicy::OnFailure),
             is_start_ordered: manifest.start_order == Some(StartOrder::Ordered),
-            update: Update::from_manifest(&manifest.update, manifest.instances),
+            update: Update::from_manifest(&manifest.update, rollout_size),
             ports: Ports::from_manifest(&manifest),
             sidecars: manifest.lineup,
             needs,

@@ -11,6 +11,10 @@ use crate::view::{SlotState, Start, TargetVersion, View};
 pub enum Reason {
     /// It is healthy.
     None,
+    /// It is healthy, and the autoscaler has scaled it to zero.
+    Idle,
+    /// It is healthy, and the tasks of a scale-up are starting.
+    ScalingUp,
     /// It is progressing.
     Waiting,
     /// Its tasks' ports are in use.
@@ -36,6 +40,8 @@ impl Reason {
     pub fn word(self) -> &'static str {
         match self {
             Self::None => "",
+            Self::Idle => "Idle",
+            Self::ScalingUp => "ScalingUp",
             Self::Waiting => "Waiting",
             Self::PortsTaken => "PortsTaken",
             Self::MachineUnfit => "MachineUnfit",
@@ -237,12 +243,16 @@ pub(crate) fn status_of(
     view: &View<'_>,
     clock: &RolloutClock,
     seats: &[SlotState<'_>],
+    tasks: &[&Task],
     starts: &[Start],
     is_done: bool,
 ) -> ServiceStatus {
     let proved = seats.iter().filter(|seat| seat.is_fresh_proved).count();
     let instances = view.spec.instances;
-    let count = if instances == 0 {
+    let is_idle = instances == 0 && view.spec.autoscale.is_some();
+    let count = if is_idle {
+        "scaled to 0 instances until there is load".to_owned()
+    } else if instances == 0 {
         "scaled to 0 instances".to_owned()
     } else if is_done && seats.iter().all(|seat| seat.fresh.is_none()) {
         format!("{proved} of {instances} completed")
@@ -258,7 +268,7 @@ pub(crate) fn status_of(
             message: format!(
                 "generation {} {} and was rolled back; generation {} runs: {count}",
                 view.row.generation,
-                rollback_cause(view, seats),
+                rollback_cause(view, tasks),
                 view.want.generation
             ),
         }
@@ -267,7 +277,7 @@ pub(crate) fn status_of(
             generation: view.row.generation,
             health: Health::Healthy,
             rollout: Rollout::Complete,
-            reason: Reason::None,
+            reason: if is_idle { Reason::Idle } else { Reason::None },
             message: count,
         }
     } else {
@@ -308,13 +318,13 @@ pub(crate) fn status_of(
 }
 
 /// Describes the newest generation's last failure, if it is still retained.
-fn rollback_cause(view: &View<'_>, seats: &[SlotState<'_>]) -> String {
+fn rollback_cause(view: &View<'_>, tasks: &[&Task]) -> String {
     if let Some(why) = view.failed_gate {
         return why.to_owned();
     }
-    let failed = seats
+    let failed = tasks
         .iter()
-        .flat_map(|seat| seat.slot.terminated())
+        .filter(|task| task.state.is_terminal())
         .filter(|task| task.template_id == view.row.template_id)
         .filter(|task| task.state != TaskState::Killed)
         .filter(|task| view.counts_as_failure(task))
@@ -465,6 +475,23 @@ fn wait_of(view: &View<'_>, seat: &SlotState<'_>, starting: &[u32]) -> Waiting {
     }
 }
 
+/// Reports that a Service waits only for the tasks of a scale-up.
+pub(crate) fn report_scale_up(status: &mut ServiceStatus) {
+    if status.reason == Reason::Waiting {
+        (status.health, status.rollout) = (Health::Healthy, Rollout::Complete);
+        status.reason = Reason::ScalingUp;
+    }
+}
+
+/// Adds to the status of an idle Service that its last start failed.
+pub(crate) fn report_failed_start(status: &mut ServiceStatus, view: &View<'_>, task: &Task) {
+    let (name, slot, how) = (view.name, task.slot, describe_exit(task, view));
+    status.message += &format!(
+        "; its last start failed: {name}.{slot} {how} at attempt {}",
+        task.attempts
+    );
+}
+
 /// Reports a crash loop whose latest task is healthy for now.
 pub(crate) fn report_crash_loop(
     status: &mut ServiceStatus,
@@ -472,7 +499,10 @@ pub(crate) fn report_crash_loop(
     task: &Task,
     last: Option<&Task>,
 ) {
-    if !matches!(status.reason, Reason::None | Reason::Waiting) {
+    if !matches!(
+        status.reason,
+        Reason::None | Reason::Waiting | Reason::ScalingUp
+    ) {
         return;
     }
     let (name, slot, restarts) = (view.name, task.slot, task.attempts.saturating_sub(1));
@@ -504,6 +534,9 @@ pub(crate) fn report_unplaceable(status: &mut ServiceStatus, view: &View<'_>, sl
 pub(crate) fn set_missing_offers(status: &mut ServiceStatus, unmet: usize, shape: &str) {
     if status.reason == Reason::RolledBack {
         return;
+    }
+    if status.reason == Reason::ScalingUp {
+        (status.health, status.reason) = (Health::Progressing, Reason::NoOffers);
     }
     let tasks = if unmet == 1 { "task" } else { "tasks" };
     let counted = status.message.split(';').next().unwrap_or_default();

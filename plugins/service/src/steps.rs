@@ -4,10 +4,14 @@
 //! budget. Passed steps are stored with the template that passed them.
 
 use kelson_sdk::serde_json::{Value, json};
-use kelson_sdk::{Amount, BySlot, Call, Health, Rollout, Span, Status, Task, Turn, Work, Workload};
+use kelson_sdk::{
+    Amount, BySlot, Call, Check, Health, Rollout, Span, Status, Task, Turn, Work, Workload,
+};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+use crate::analysis::{Analysis, DEFAULT_SOAK};
+use crate::analysis_run::{ANALYSIS, AnalysisRun, Outcome};
 use crate::desired_slots::DesiredSlots;
 use crate::gates::{GateProgress, Gates, Verdict};
 use crate::spec::Spec;
@@ -22,8 +26,8 @@ const PROGRESS: &str = "steps";
 pub struct Step {
     /// Instances to update: a number, or a percentage such as "25%".
     pub share: Amount,
-    /// How long they must stay healthy before the rollout advances. Without soak or gates, it waits
-    /// for `kelson rollout promote`.
+    /// How long they must stay healthy before the rollout advances. Without soak, gates or
+    /// analysis, it waits for `kelson rollout promote`.
     pub soak: Option<Span>,
     /// Keeps the replaced tasks running until the step completes.
     #[serde(default)]
@@ -38,6 +42,37 @@ pub struct Step {
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(max = 4), extend("items" = {"type": "string", "format": "name"}))]
     pub gates: Vec<String>,
+    /// Compares the new version's error rate and latency at the ingress with the old one's during
+    /// the soak, which then defaults to 1m. If it is worse, onFailure applies.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(with = "Analysis")]
+    pub analysis: Option<Analysis>,
+}
+
+impl Step {
+    /// The instances to run at a given count. An analysis needs one of each version.
+    pub(crate) fn instances(&self, spec: &Spec, count: u32) -> u32 {
+        let may_surge = spec.update.leeway.surge > 0;
+        count + u32::from(count == 1 && may_surge && self.analysis.is_some())
+    }
+
+    /// Whether its share is other than 100%.
+    pub(crate) fn is_partial(&self) -> bool {
+        self.share != Amount::Percent(100)
+    }
+
+    /// How many slots get the new version. An analysis, or a partial step under autoscaling, leaves
+    /// one to the old version, unless old tasks run beside their replacements.
+    pub(crate) fn new_slots(&self, spec: &Spec, has_kept_tasks: bool) -> u32 {
+        let instances = spec.instances;
+        let needs_baseline = (self.analysis.is_some()
+            || spec.autoscale.is_some() && self.is_partial())
+            && !has_kept_tasks
+            && instances > 1;
+        self.share
+            .ceil_of(instances)
+            .min(instances - u32::from(needs_baseline))
+    }
 }
 
 /// The stored progress of a rollout.
@@ -60,6 +95,9 @@ pub(crate) struct Progress {
     after: u64,
     /// The newest gate task during which an instance failed.
     witness: u64,
+    /// The analysis of the step `awaited`. It has a key of its own, which the leader reads.
+    #[serde(skip)]
+    analysis: Option<AnalysisRun>,
 }
 
 /// Whether the current step or pause is reached, and its gates.
@@ -87,6 +125,11 @@ impl RolloutScope {
             kept: 0,
             ..*self
         }
+    }
+
+    /// Whether it is the new side of a traffic hold.
+    pub(crate) fn is_standby(&self) -> bool {
+        self.below == u32::MAX
     }
 
     /// Whether a slot targets the new version.
@@ -119,6 +162,9 @@ impl Progress {
         if is_changed && progress.reached.is_some() {
             progress.restart_step(row.generation_since);
         }
+        if !is_changed && steps.get(same).is_some_and(|it| it.analysis.is_some()) {
+            progress.analysis = turn.read.kept(row.id, ANALYSIS).ok().flatten();
+        }
         progress.passed.truncate(same);
         Some(progress)
     }
@@ -131,9 +177,33 @@ impl Progress {
 
     /// Deletes the stored progress of a rollout that is over.
     pub(crate) fn discard_stale(work: &mut Work<'_, '_>) {
-        if Self::load(&work.row, work.turn).is_none() {
+        let is_stored = !matches!(work.kept::<Self>(PROGRESS), Ok(None));
+        if is_stored && Self::load(&work.row, work.turn).is_none() {
             work.turn.discard(work.row.id, PROGRESS);
+            work.turn.discard(work.row.id, ANALYSIS);
         }
+    }
+
+    fn store(&self, workload: u64, turn: &mut Turn<'_>) {
+        turn.keep(workload, PROGRESS, self);
+        match &self.analysis {
+            Some(run) => turn.keep(workload, ANALYSIS, run),
+            None => turn.discard(workload, ANALYSIS),
+        }
+    }
+
+    /// The reason and the details, if a gate or the analysis has failed.
+    pub(crate) fn failure(&self, gates: &Gates<'_>) -> Option<(&'static str, String)> {
+        if let Verdict::Failed(why) = &gates.verdict {
+            return Some(("GateFailed", why.clone()));
+        }
+        let run = self.analysis.as_ref()?;
+        (run.outcome() == Some(Outcome::Failed)).then(|| ("AnalysisFailed", run.describe()))
+    }
+
+    /// The current step.
+    pub(crate) fn step<'a>(&self, steps: &'a [Step]) -> Option<&'a Step> {
+        steps.get(self.passed.len())
     }
 
     /// Whether a user has paused it.
@@ -167,19 +237,34 @@ impl Progress {
         row: &Workload,
         tasks: &[&Task],
     ) -> Option<RolloutScope> {
-        let (step, instances) = (spec.steps.get(self.passed.len()), spec.instances);
+        let step = self.step(&spec.steps);
         if step.is_none() && self.paused_by.is_none() {
             return None;
         }
         let (good_generation, good_template_id) = good_of(row)?;
-        let share = step.map_or(0, |step| step.share.ceil_of(instances).min(instances));
+        let is_baseline = |it: &&Task| {
+            it.template_id == good_template_id && it.is_live() && it.health == Check::Healthy
+        };
+        let share = step.map_or(0, |it| {
+            it.new_slots(spec, it.keep_old && tasks.iter().any(is_baseline))
+        });
         let is_new = |task: &&&Task| {
             // A terminated task from an earlier rollout of this version does not count.
             task.template_id == self.template_id
                 && (task.is_live() || task.generation >= self.generation)
         };
         let begun = BySlot(tasks).filter_map(|tasks| tasks.last().filter(is_new));
-        let begun: Vec<u32> = begun.map(|task| task.slot).collect();
+        let mut begun: Vec<u32> = begun.map(|task| task.slot).collect();
+        if step.is_some_and(|it| it.analysis.is_some()) && !self.is_paused() {
+            // A scale-down may have stopped every task of the old version.
+            let updated = roster.slots().filter(|it| begun.binary_search(it).is_ok());
+            begun = updated
+                .take(usize::try_from(share).unwrap_or(usize::MAX))
+                .collect();
+        }
+        if spec.autoscale.is_some() && !self.is_paused() {
+            roster.add_vacant(&mut begun, share, tasks);
+        }
         // Slots that have the version count first, and the lowest others fill the share.
         let has = |slot: &u32| begun.binary_search(slot).is_ok();
         let missing = usize::try_from(share).unwrap_or(usize::MAX);
@@ -204,6 +289,7 @@ impl Progress {
         &mut self,
         steps: &[Step],
         found: StepResult<'_>,
+        instances: &[&Task],
         work: &mut Work<'_, '_>,
     ) {
         let (before, now, (is_reached, gates)) = (self.clone(), work.turn.now, found);
@@ -211,28 +297,70 @@ impl Progress {
         if is_reached {
             let since = *self.reached.get_or_insert(now);
             self.awaited = steps.get(self.passed.len()).cloned();
-            let is_over = |step: &Step| match step.soak {
-                Some(soak) => work.has_passed(soak, since),
-                None => !step.gates.is_empty(),
-            };
             let may_pass = !self.is_paused() && gates.verdict == Verdict::Passed;
+            self.analyze(instances, may_pass.then_some(since), work);
+            let is_over = |step: &Step| match (&self.analysis, step.soak) {
+                (Some(run), _) => run.outcome() == Some(Outcome::Passed),
+                (None, Some(soak)) => work.has_passed(soak, since),
+                (None, None) => !step.gates.is_empty(),
+            };
             if may_pass && self.awaited.as_ref().is_some_and(is_over) {
                 self.pass(steps, work.tasks.iter().map(|it| it.id).max().unwrap_or(0));
                 self.restart_step(now);
                 work.wake_at(now);
             }
         } else if self.reached.is_some() {
+            self.analyze(instances, None, work);
             self.restart_step(now);
         }
         if *self != before {
-            work.keep(PROGRESS, self);
+            self.store(work.row.id, work.turn);
         }
+    }
+
+    /// Starts or updates the step's analysis. `soaking` is the start of the soak, unless something
+    /// else blocks the step.
+    fn analyze(&mut self, instances: &[&Task], soaking: Option<u64>, work: &mut Work<'_, '_>) {
+        if let Some(step) = &self.awaited
+            && let Some(analysis) = &step.analysis
+        {
+            let start = || AnalysisRun::new(analysis, self.passed.len(), work);
+            let run = self.analysis.get_or_insert_with(start);
+            let due = soaking.map(|it| it.saturating_add(step.soak.unwrap_or(DEFAULT_SOAK).0));
+            let before = AnalysisRun::status(Some(run), "");
+            run.update(instances, due, work);
+            // This pass has already computed its status.
+            if AnalysisRun::status(Some(run), "") != before {
+                work.wake_at(work.turn.now);
+            }
+        }
+    }
+
+    /// Handles the leader's report on the analysis, and records a new finding in the timeline.
+    fn accept_report(
+        &mut self,
+        row: &Workload,
+        turn: &mut Turn<'_>,
+        call: &Call,
+    ) -> Result<Value, String> {
+        let Some(run) = &mut self.analysis else {
+            // Its step was edited or removed.
+            turn.discard(row.id, ANALYSIS);
+            return Ok(Value::Null);
+        };
+        if run.accept(call)? {
+            let (generation, step) = (row.generation, self.passed.len() + 1);
+            let note = format!("step {step} of generation {generation} {}", run.describe());
+            turn.note(row.id, note);
+        }
+        turn.keep(row.id, ANALYSIS, run);
+        Ok(Value::Null)
     }
 
     /// Passes the current step. `newest` is the ID of the Service's newest task.
     fn pass(&mut self, steps: &[Step], newest: u64) {
         self.passed.extend(steps.get(self.passed.len()).cloned());
-        self.after = newest;
+        (self.after, self.analysis) = (newest, None);
     }
 
     fn restart_step(&mut self, now: u64) {
@@ -253,6 +381,8 @@ impl Progress {
         let (is_reached, verdict) = (found.0, &found.1.verdict);
         let at = format!("step {} of {}", self.passed.len() + 1, steps.len());
         let step = steps.get(self.passed.len());
+        let run = self.analysis.as_ref();
+        let analyzing = || AnalysisRun::status(run, &at);
         let (state, reason, what) = match (&self.paused_by, verdict, step.and_then(|it| it.soak)) {
             (Some(by), ..) => {
                 let what = format!("paused by {by} until `kelson rollout resume`");
@@ -262,12 +392,14 @@ impl Progress {
                 let failed = (Health::Degraded, Rollout::Paused);
                 (failed, "GateFailed", format!("{at} {why}"))
             }
+            _ if run.is_some_and(|it| it.outcome() == Some(Outcome::Failed)) => analyzing(),
             _ if !is_reached => (PROGRESSING, "", at),
             (None, Verdict::Pending(gate), _) => (
                 PROGRESSING,
                 "Gated",
                 format!("{at} waits for its gate {gate}"),
             ),
+            _ if step.is_some_and(|it| it.analysis.is_some()) => analyzing(),
             (None, Verdict::Passed, Some(soak)) => {
                 let what = format!("{at} must stay healthy for {soak}");
                 (PROGRESSING, "Soaking", what)
@@ -289,7 +421,8 @@ impl Progress {
     }
 }
 
-/// Handles `pause`, `resume` and `promote`. `newest` is the ID of the Service's newest task.
+/// Handles `pause`, `resume`, `promote` and reports on an analysis. `newest` is the ID of the
+/// Service's newest task.
 ///
 /// # Errors
 /// The command is unknown or does not apply now.
@@ -303,6 +436,7 @@ pub(crate) fn call(
     let mut progress =
         Progress::current(row, steps, turn).ok_or("no new version is being rolled out")?;
     let message = match (call.verb.as_str(), &progress.paused_by) {
+        (ANALYSIS, _) => return progress.accept_report(row, turn, call),
         ("pause", _) => {
             progress.paused_by = Some(call.caller.clone());
             "pauses its rollout: no more slots are updated".to_owned()
@@ -310,6 +444,10 @@ pub(crate) fn call(
         ("resume", Some(_)) => {
             progress.paused_by = None;
             "resumes its rollout".to_owned()
+        }
+        ("resume", None) if progress.analysis.is_some() => {
+            (progress.after, progress.analysis) = (newest, None);
+            "restarts the analysis of its current step".to_owned()
         }
         ("resume", None) if !progress.gates(steps).names.is_empty() => {
             progress.after = newest;
@@ -339,7 +477,7 @@ pub(crate) fn call(
     if progress.paused_by.is_none() {
         progress.restart_step(turn.now);
     }
-    turn.keep(row.id, PROGRESS, &progress);
+    progress.store(row.id, turn);
     // A client that waits after the answer must not see the previous paused status.
     let status = Status {
         generation: row.generation,

@@ -5,6 +5,9 @@ use kelson_sdk::serde_json::{Value, from_str};
 use super::world::{Behavior, World, spec};
 use super::*;
 
+#[path = "analysis_tests.rs"]
+mod analysis;
+
 const WAITS: (u32, u32) = (3, 3);
 
 fn stepped(instances: u32, steps: &Value) -> String {

@@ -25,12 +25,17 @@ pub(crate) fn problems(whole: &Value) -> Vec<Problem> {
     check_times(spec, &mut problems);
     let sidecars = spec.sidecars.iter().map(|it| &it.name);
     check_named(sidecars.collect(), "sidecars", &mut problems);
-    check_group(spec, &mut problems);
+    check_group(spec, whole, &mut problems);
     containers::check(whole, &mut problems);
     check_service_ports(whole, &mut problems);
     let actions = spec.actions.iter().map(|it| &it.name);
     check_named(actions.collect(), "actions", &mut problems);
     check_gates(spec, &mut problems);
+    crate::analysis::check(
+        spec,
+        field!(autoscale.max).of(whole).as_u64(),
+        &mut problems,
+    );
     if spec.kill_selection.is_some() && spec.template.has_volumes {
         problems.push(Problem::new(
             field!(killSelection),
@@ -61,7 +66,7 @@ fn check_named(items: Vec<&String>, field: &str, problems: &mut Vec<Problem>) {
 }
 
 /// Checks that the sidecars can always run with the main task.
-fn check_group(spec: &Manifest, problems: &mut Vec<Problem>) {
+fn check_group(spec: &Manifest, whole: &Value, problems: &mut Vec<Problem>) {
     let mut ports: Vec<&Port> = spec.task.ports.iter().collect();
     let sidecars = &spec.sidecars;
     for (place, sidecar) in sidecars.iter().map(|it| &it.task).enumerate() {
@@ -90,9 +95,13 @@ fn check_group(spec: &Manifest, problems: &mut Vec<Problem>) {
         problems.push(Problem::new(field!(sidecars), message));
     }
     let max = MAX_GROUP_TASKS / u64::try_from(sidecars.len() + 1).unwrap_or(1);
-    if !sidecars.is_empty() && u64::from(spec.instances) > max {
+    let (count, at) = match field!(autoscale.max).of(whole).as_u64() {
+        Some(count) => (count, field!(autoscale.max)),
+        None => (spec.instances.into(), field!(instances)),
+    };
+    if !sidecars.is_empty() && count > max {
         let message = format!("must be at most {max} with these sidecars");
-        problems.push(Problem::new(field!(instances), message));
+        problems.push(Problem::new(at, message));
     }
 }
 

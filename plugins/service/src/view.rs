@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use kelson_sdk::{Backoff, Cluster, Fit, Leeway, Task, Workload};
 
 use crate::desired_slots::DesiredSlots;
+use crate::scaling::ScaleUp;
 use crate::slots::Slot;
 use crate::spec::Spec;
 use crate::steps::RolloutScope;
@@ -55,6 +56,8 @@ pub struct View<'a> {
     pub roster: &'a DesiredSlots,
     /// The slots that the rollout may reach now; `None` means all.
     pub reach: Option<&'a RolloutScope>,
+    /// The scale-up in progress.
+    pub scale_up: Option<ScaleUp>,
     /// Whether a task of another version must stop first, because it may hold a needed static port
     /// or the only place that constraints allow.
     pub must_stop_first: bool,

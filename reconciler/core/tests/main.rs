@@ -1,5 +1,6 @@
 //! From manifests to plans and drift. One program, so that it is compiled and linked once.
 
+mod autoscale;
 mod drift;
 mod fixing;
 mod golden;

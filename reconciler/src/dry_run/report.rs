@@ -12,7 +12,9 @@ use kelson_model::secret::SecretStorage;
 use kelson_model::source::Fault;
 use kelson_model::view::NamespaceView;
 use kelson_reconciler_core::manifest::{missing_backends, missing_volumes};
-use kelson_reconciler_core::plan::{Plan, StepKind, lowered_limits, orphaned_volumes};
+use kelson_reconciler_core::plan::{
+    Plan, StepKind, autoscale_warnings, lowered_limits, orphaned_volumes,
+};
 use kelson_reconciler_core::render::{FileContents, summary};
 use kelson_reconciler_core::review::Review;
 use serde::Serialize;
@@ -127,6 +129,12 @@ impl Planner<'_> {
             backups,
         );
         checked.warnings.extend(orphaned);
+        checked.warnings.extend(autoscale_warnings(
+            &plan,
+            &desired.loaded,
+            mirror.objects(),
+            &draft.kinds,
+        ));
         let side_effects = self.warnings(&record, draft.declared.as_ref(), &desired, &plan);
         checked.warnings.extend(side_effects);
         if let Some(scope) = self.scope {

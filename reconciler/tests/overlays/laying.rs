@@ -5,7 +5,7 @@ use std::sync::Arc;
 use kelson_model::code::Code;
 use kelson_model::id::Digest;
 use kelson_reconciler::DesiredState;
-use kelson_reconciler_core::manifest::amended;
+use kelson_reconciler_core::manifest::{FieldEdits, amended};
 use serde_json::{Value, json};
 
 use crate::support::*;
@@ -316,6 +316,19 @@ fn what_was_set_by_hand_becomes_the_last_patch_however_the_overlay_is_written() 
         let mut naming = live.clone();
         naming["run"]["env"]["B"] = json!("$(vars.b)");
         assert_eq!(amended(object, &over, naming, &fields), None);
+        repo.write("diff", &diff);
+        repo.git(&["apply", "diff"]);
+        assert_eq!(specs(&repo.load(Some("prod"))), wanted, "{diff}");
+
+        repo.git(&["apply", "--reverse", "diff"]);
+        let mut edits = FieldEdits::new(over.clone());
+        let memory = [("/spec/resources/memory".to_owned(), "48Mi".to_owned())];
+        let mut wanted = specs(&before);
+        for (object, spec) in before.loaded.objects.iter().zip(&mut wanted) {
+            assert!(edits.set(object, &memory), "{over}");
+            spec["resources"]["memory"] = json!("48Mi");
+        }
+        let diff = edits.patch(object.overlay().unwrap());
         repo.write("diff", &diff);
         repo.git(&["apply", "diff"]);
         assert_eq!(specs(&repo.load(Some("prod"))), wanted, "{diff}");

@@ -544,6 +544,8 @@ typedef struct kelson_kind {
     const kelson_constraint *constraints;
     /// Whether agents restart its failed tasks in place, even without a control plane.
     bool restarts_in_place;
+    /// Whether manifests may have `autoscale`, which then sets the field with `is_count`.
+    bool autoscales;
 } kelson_kind;
 
 /// A name, kinds, and what else a framework has.

@@ -379,6 +379,7 @@ static void put_kind(kelson_text *out, const kelson_kind *kind) {
     put_text(out, "type", "object");
     put(out, "unevaluatedProperties", "false");
     if (kind->restarts_in_place) put(out, "x-kelson-restart-in-place", "true");
+    if (kind->autoscales) put(out, "x-kelson-autoscale", "true");
     if (kind->is_per_agent) put(out, "x-kelson-per-agent", "true");
     if (kind->constraints) put_constraints(out, kind->constraints);
     put_properties(out, kind->fields);

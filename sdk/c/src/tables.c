@@ -183,6 +183,8 @@ static bool read_workloads(uint32_t page) {
             it->name = memcpy(kl_new(name.len + 1), name.ptr, name.len);
         workload->is_there = it->name && !(rows.workload_flags.ptr[row] & 1);
         it->kind = kind_at(rows.kind.ptr[row]);
+        // An autoscaled count changes within a generation.
+        if (it->kind && it->kind->autoscales) workload->read_generation = 0;
         it->generation = rows.generation.ptr[row];
         it->generation_since = rows.generation_since.ptr[row];
         it->good_generation = rows.good_generation.ptr[row];

@@ -138,6 +138,7 @@ export function describe({ name, version, config, kinds }) {
         unevaluatedProperties: false,
         "x-kelson-per-agent": kind.perAgent || undefined,
         "x-kelson-restart-in-place": kind.restartsInPlace || undefined,
+        "x-kelson-autoscale": kind.autoscales || undefined,
         "x-kelson-constraints": kind.constraints,
       },
       templates: [""],

@@ -286,7 +286,8 @@ export class Instance {
    */
   #know(context, workload, known) {
     const { id, generation } = workload;
-    if (known?.generation === generation) return known;
+    // An autoscaled count changes within a generation.
+    if (known?.generation === generation && !this.#kindOf(workload).kind.autoscales) return known;
     const text = this.#treaty.tables.workloadSpec(id, generation);
     if (text === null) throw new UserError("its specification is missing");
     const whole = context.parse(text);

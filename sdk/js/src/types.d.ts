@@ -44,6 +44,8 @@ export interface Kind<F extends Fields, C> {
   perAgent?: boolean;
   /** Whether agents restart its failed tasks in place, even without a control plane. */
   restartsInPlace?: boolean;
+  /** Whether manifests may have `autoscale`, which then sets the field that `count` names. */
+  autoscales?: boolean;
   /** What holds for the tasks of each of its workloads, beside the constraints of the manifest. */
   constraints?: readonly Constraint[];
   /** The variables that it gives to tasks, so that manifests may name them. */

@@ -43,6 +43,8 @@ class Spec(ABC):
     """The field that says how many tasks are to run, for `kelson status`."""
     PER_AGENT: ClassVar[bool] = False
     """Whether it wants a task on each agent: it is looked at whenever agents change."""
+    AUTOSCALES: ClassVar[bool] = False
+    """Whether manifests may have `autoscale`, which then sets the field `COUNT`."""
     RESTARTS_IN_PLACE: ClassVar[bool] = False
     """Whether agents restart its failed tasks in place, even without a control plane."""
     CONSTRAINTS: ClassVar[Sequence[Constraint]] = ()
@@ -133,6 +135,8 @@ class Kind:
         del schema["additionalProperties"]
         if self.spec.PER_AGENT:
             schema["x-kelson-per-agent"] = True
+        if self.spec.AUTOSCALES:
+            schema["x-kelson-autoscale"] = True
         if self.spec.RESTARTS_IN_PLACE:
             schema["x-kelson-restart-in-place"] = True
         if self.spec.CONSTRAINTS:

@@ -97,7 +97,8 @@ class Tending:
     def known(self, row: Workload) -> Known:
         """The newest specification of a workload. Raises `Refused` where it cannot be read."""
         known = self._known.get(row.id)
-        if not known or known.generation != row.generation:
+        # An autoscaled count changes within a generation.
+        if not known or known.generation != row.generation or known.spec.AUTOSCALES:
             known = self._known[row.id] = self._read(row)
         # Counted though it was at hand, so that a warm instance stops where a restored one does.
         self._seat._spend(known.fuel)

@@ -42,6 +42,7 @@ pub struct Framework {
 struct Handled {
     name: String,
     kept_bytes: u64,
+    autoscales: bool,
     removal: Option<Removal>,
     describe: fn() -> Kind,
     read: fn(&Value) -> Result<Box<dyn AnySpec>, Problem>,
@@ -102,6 +103,9 @@ pub(crate) fn describe<S: Spec>() -> Kind {
     if let Some(schema) = kind.schema.as_object_mut().filter(|_| S::RESTARTS_IN_PLACE) {
         schema.insert("x-kelson-restart-in-place".to_owned(), true.into());
     }
+    if let Some(schema) = kind.schema.as_object_mut().filter(|_| S::AUTOSCALES) {
+        schema.insert("x-kelson-autoscale".to_owned(), true.into());
+    }
     if !S::CONSTRAINTS.is_empty() {
         kind = kind.constrained_by(S::CONSTRAINTS);
     }
@@ -133,6 +137,7 @@ impl Framework {
         self.kinds.push(Handled {
             name: S::schema_name().into_owned(),
             kept_bytes: S::KEPT_BYTES,
+            autoscales: S::AUTOSCALES,
             removal: S::REMOVAL,
             describe: describe::<S>,
             read: read::<S>,
@@ -238,6 +243,9 @@ impl Running {
     fn turn(&mut self, cluster: &Cluster, turn: &mut Turn<'_>) {
         self.hear(cluster, turn);
         self.follow_config(cluster, turn);
+        self.tending.for_changed_rows(cluster, |row, known| {
+            known.take_if(|_| self.framework.kind_of(row).is_some_and(|it| it.autoscales));
+        });
         self.tending.turn(cluster, turn, |known, work| {
             work.kinds = Rc::clone(&self.kinds);
             if let Err(message) = tend(&self.framework, known, work) {

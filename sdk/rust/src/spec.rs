@@ -24,6 +24,8 @@ pub trait Spec: DeserializeOwned + JsonSchema + 'static {
     const IS_PER_AGENT: bool = false;
     /// Whether agents restart its failed tasks in place, even without a control plane.
     const RESTARTS_IN_PLACE: bool = false;
+    /// Whether manifests may have `autoscale`, which then sets the field [`Self::COUNT`].
+    const AUTOSCALES: bool = false;
     /// What holds for the tasks of each of its workloads, beside the constraints of the manifest.
     /// Each of its [`Self::TEMPLATES`] gets them.
     const CONSTRAINTS: &'static [Rule] = &[];

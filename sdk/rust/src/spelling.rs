@@ -20,6 +20,10 @@ static TEMPLATE: LazyLock<Value> = LazyLock::new(|| {
     serde_json::from_str(include_str!("../wit/schemas/template.json")).unwrap_or_default()
 });
 
+/// The field that the kernel adds to a kind that opts in to autoscaling.
+static AUTOSCALE: LazyLock<Value> =
+    LazyLock::new(|| serde_json::json!({"properties": {"autoscale": {"type": "object"}}}));
+
 thread_local! {
     /// What [`field!`](crate::field) has named in this call, as `/ports/*/name`.
     static NAMED: RefCell<BTreeSet<&'static str>> = RefCell::default();
@@ -89,7 +93,12 @@ fn sides(schema: &Value) -> Vec<&Value> {
         Some("#/properties/run") => TEMPLATE.pointer("/properties/run"),
         _ => None,
     };
-    let others = choices.into_iter().flatten().chain(template);
+    let autoscale = (schema["x-kelson-autoscale"] == true).then(|| &*AUTOSCALE);
+    let others = choices
+        .into_iter()
+        .flatten()
+        .chain(template)
+        .chain(autoscale);
     others.flat_map(sides).chain([schema]).collect()
 }
 

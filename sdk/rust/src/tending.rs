@@ -114,6 +114,22 @@ impl<M: Default> Tending<M> {
         });
     }
 
+    /// Visits the cache of each workload whose own row was delivered in this turn. A cached
+    /// specification is then stale if the workload is autoscaled, even in the same generation.
+    pub fn for_changed_rows(
+        &mut self,
+        cluster: &Cluster,
+        mut visit: impl FnMut(&Workload, &mut M),
+    ) {
+        for id in &cluster.changes().rows {
+            if let Some(cache) = self.caches.get_mut(*id)
+                && let Some(row) = cluster.workload(*id)
+            {
+                visit(row, cache);
+            }
+        }
+    }
+
     /// Answers a verb about the workload that its argument `name` names, which is looked at
     /// afterwards; `kinds`: those of the framework, in their order. Nothing: the turn has no room,
     /// and the call comes again in the next.

@@ -21,14 +21,16 @@ const PATH: &str = "/v1/config";
 const MAX_SHOWN_BYTES: usize = 80;
 const FIELDS: &str = "\
 Fields (* is encrypted):
-  receiver  sources, endpoint*, signing-key*; or sources, forge, api,
-            repository, api-token*, environment, branch
-  git       url, sources, username*, token*, password*, ca.pem, identity*,
-            known_hosts
-  webhook   secret*
-  registry  mirrors, insecure, ca.pem, credentials*, namespaces
-  log-sink  url, include, namespaces, labels, headers*, ca.pem, client.pem*,
-            buffer, max-message";
+  receiver    sources, endpoint*, signing-key*; or sources, forge, api,
+              repository, api-token*, environment, branch
+  git         url, sources, username*, token*, password*, ca.pem, identity*,
+              known_hosts
+  webhook     secret*
+  registry    mirrors, insecure, ca.pem, credentials*, namespaces
+  log-sink    url, include, namespaces, labels, headers*, ca.pem, client.pem*,
+              buffer, max-message
+  prometheus  url, namespaces, token*, username*, password*, ca.pem,
+              client.pem*";
 
 #[derive(Debug, Args)]
 pub(crate) struct Config {
@@ -55,7 +57,7 @@ enum Command {
 
 #[derive(Debug, Args)]
 struct Entry {
-    /// One of receiver, git, webhook, registry and log-sink
+    /// One of receiver, git, webhook, registry, log-sink and prometheus
     kind: ConfigKind,
     /// Name of the entry; for a registry, its host and optional port
     name: String,

@@ -105,6 +105,9 @@ async fn describe_object(key: ObjectKey, client: Client, context: &Context) -> R
     own_tasks.items.retain(|task| task.workload == key);
     let all_drift: DriftReport = client.get_as("/v1/drift", &scope(namespace)).await?;
     let mut event_list: EventList = client.get_as("/v1/events", &events_query(&key)).await?;
+    if row.as_ref().is_some_and(|it| it.autoscale.is_some()) {
+        thin_scaling_events(&mut event_list);
+    }
 
     let skipped = event_list.items.len().saturating_sub(MAX_EVENTS);
     let description = Description {
@@ -127,6 +130,23 @@ async fn describe_object(key: ObjectKey, client: Client, context: &Context) -> R
         render(&key, row.as_ref(), &description, is_wide, palette)
     })?;
     Ok(Exit::Success)
+}
+
+/// Leaves out routine task events and older decisions, with which scaling would fill the list.
+fn thin_scaling_events(events: &mut EventList) {
+    let decisions = events
+        .items
+        .iter()
+        .filter(|it| it.reason.starts_with("Scaled"));
+    let mut remaining = decisions.count();
+    events.items.retain(|it| match it.reason.as_str() {
+        "TaskLaunched" | "TaskRunning" | "TaskStopping" | "TaskEnded" => false,
+        "ScaledUp" | "ScaledDown" => {
+            remaining -= 1;
+            remaining < MAX_EVENTS / 2
+        }
+        _ => true,
+    });
 }
 
 fn events_query(key: &ObjectKey) -> Vec<(&'static str, &str)> {
@@ -161,6 +181,12 @@ fn render(
             palette.paint(sync, &row.sync.to_string()),
             row.generation,
         ));
+        if let Some(it) = &row.autoscale {
+            text.push_str(&format!(
+                "  autoscaled between {} and {}, at {} since {}\n",
+                it.min, it.max, it.count, it.since
+            ));
+        }
         if let Some(origin) = &row.origin {
             let revision = row
                 .revision

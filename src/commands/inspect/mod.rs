@@ -10,6 +10,7 @@ pub(crate) mod get;
 mod log_selection;
 pub(crate) mod logs;
 pub(crate) mod probe;
+mod recommend;
 pub(crate) mod rollup;
 pub(crate) mod status;
 pub(crate) mod tasks;

@@ -6,10 +6,12 @@ use std::collections::BTreeSet;
 use anyhow::Result;
 use clap::{Args, ValueEnum};
 use kelson_api_client::object_query;
+use kelson_model::object::ObjectKey;
 use kelson_model::quantity::Bytes;
 use kelson_model::usage::UsageRow;
 use kelson_model::view::List;
 
+use super::recommend::{self, RecommendFlags};
 use crate::commands::options::agent::{AgentNames, agent_names};
 use crate::commands::options::selector::SelectorFlags;
 use crate::commands::options::target::{Target, scope};
@@ -31,6 +33,8 @@ pub(crate) struct Top {
     sort: Column,
     #[command(flatten)]
     selecting: SelectorFlags,
+    #[command(flatten)]
+    advice: RecommendFlags,
 }
 
 #[derive(Debug, Clone, Copy, ValueEnum)]
@@ -42,16 +46,20 @@ enum Column {
 
 pub(crate) async fn run(arguments: &Top, context: &Context) -> Result<Exit> {
     let (client, limit) = (context.client().await?, context.namespace_filter()?);
-    let mut list: List<UsageRow> = match &arguments.object {
-        Some(target) => {
-            let key = target.find_workload(&client, context).await?;
-            client.get_as("/v1/usage", &object_query(&key)).await?
-        }
-        None => client.get_as("/v1/usage", &scope(limit.as_ref())).await?,
+    let key = match &arguments.object {
+        Some(target) => Some(target.find_workload(&client, context).await?),
+        None => None,
     };
-    if let Some(selected) = arguments.selecting.objects(&client, limit.as_ref()).await? {
-        list.items.retain(|task| selected.contains(&task.workload));
+    let query = key
+        .as_ref()
+        .map_or_else(|| scope(limit.as_ref()), |it| object_query(it).to_vec());
+    let selected = arguments.selecting.objects(&client, limit.as_ref()).await?;
+    let is_selected = |key: &ObjectKey| selected.as_ref().is_none_or(|it| it.contains(key));
+    if arguments.advice.recommend {
+        return recommend::run(&arguments.advice, &client, &query, is_selected, context).await;
     }
+    let mut list: List<UsageRow> = client.get_as("/v1/usage", &query).await?;
+    list.items.retain(|task| is_selected(&task.workload));
     let names = agent_names(&client, context).await;
     list.items.sort_by_key(|row| {
         Reverse(row.usage.map(|usage| match arguments.sort {

@@ -173,6 +173,9 @@ pub(crate) fn lines(answer: &WhyReport, palette: Palette) -> String {
             reason @ ("Reachable" | "Name" | "OutboundAllowed" | "InboundAllowed") => {
                 palette.paint(Tint::Good, reason)
             }
+            reason @ ("Autoscaled" | "LastScaled" | "ScaleDownPending") => {
+                palette.paint(Tint::Dim, reason)
+            }
             reason => palette.paint(Tint::Warn, &sanitize(reason)),
         };
         text.push_str(&format!("  {reason}: {}\n", sanitize(&line.message)));

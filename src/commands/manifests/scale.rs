@@ -136,6 +136,11 @@ fn count_pointer(
     group: Option<&str>,
 ) -> Result<String, Failure> {
     let key = &object.desired.key;
+    if kinds.is_autoscaled(&key.kind, &object.desired.spec) {
+        let message = format!("cannot scale {key}: the autoscaler sets its count");
+        let hint = "edit spec.autoscale.min and spec.autoscale.max; equal bounds fix the count";
+        return Err(Failure::new(Exit::Refused, message).with_hint(hint));
+    }
     if let (Some(pointer), None) = (kinds.count_pointer(&key.kind), group) {
         return Ok(format!("/spec{pointer}"));
     }

@@ -140,6 +140,16 @@ pub(crate) async fn run(arguments: &Set, context: &Context) -> Result<Exit> {
         });
         spec = after;
     }
+    if kinds.is_autoscaled(&key.kind, &view.spec)
+        && spec.get("autoscale").is_none()
+        && let Some(count) = kinds
+            .count_pointer(&key.kind)
+            .and_then(|it| spec.pointer(it))
+    {
+        eprint_line(&sanitize(&format!(
+            "warning: without autoscale, the count of {key} becomes {count}, whatever its load"
+        )));
+    }
     if !arguments.no_pull {
         images.pull(original, spec).await?;
     }

@@ -1,6 +1,7 @@
 //! What `top` reports for the Service `web`, with either driver.
 
-use kelson_testkit::{Cli, Members, TestRepo};
+use kelson_testkit::{Cli, Dev, Members, TestRepo};
+use serde_json::{Value, json};
 
 use super::support::{manifest, script, until};
 
@@ -52,4 +53,49 @@ fn top_sorts_busy_tasks_first_and_reports_an_unreachable_agent() {
         "{partial}"
     );
     assert_eq!(partial.stdout.lines().count(), 5, "{partial}");
+}
+
+#[test]
+fn recommended_requests_are_a_patch_that_git_applies() {
+    let repo = TestRepo::init().unwrap();
+    let mut web = script("exec sleep 600");
+    // The sidecar holds 40 MB, which must not count for the main task.
+    web["sidecars"] = json!([script(
+        "x=$(yes | head -c 40000000); while sleep 600; do :; done"
+    )]);
+    web["sidecars"][0]["name"] = json!("cache");
+    web["sidecars"][0]["resources"]["memory"] = json!("512Mi");
+    let defaults = json!({"run": {"command": "sleep", "args": ["600"]}});
+    let all = manifest("Daemon", "idle", &defaults) + &manifest("Service", "web", &web);
+    repo.commit_file("kelson/all.yaml", all, "workloads")
+        .unwrap();
+    let dev = Dev::builder().repo(repo.path()).start().unwrap();
+    let recommend = ["top", "--recommend", "--min-history", "10s"];
+    let memory =
+        |answer: &Value, item: usize| answer["items"][item]["memoryBytes"]["recommended"].as_u64();
+    let answer = until(
+        || dev.json(&recommend).unwrap(),
+        |it| memory(it, 0).and(memory(it, 1)).is_some() && memory(it, 2) > Some(40_000_000),
+    );
+    assert_eq!(memory(&answer, 1), Some(32 << 20), "{answer}");
+    let early = dev.run(&["top", "--recommend"]).unwrap();
+    assert!(
+        early.stdout.is_empty() && early.stderr.contains("too short"),
+        "{early}"
+    );
+
+    repo.write("requests.patch", dev.ok(&recommend).unwrap())
+        .unwrap();
+    repo.git(&["apply", "requests.patch"]).unwrap();
+    dev.ok(&["validate"]).unwrap();
+    let edited = repo.read("kelson/all.yaml").unwrap();
+    assert!(
+        edited.matches("32Mi").count() == 2 && !edited.contains("512Mi"),
+        "{edited}"
+    );
+    let again = dev.run(&recommend).unwrap();
+    assert!(
+        again.code == Some(1) && again.stderr.contains("commit or pull"),
+        "{again}"
+    );
 }

@@ -263,6 +263,12 @@ impl Dev {
         &self.ready
     }
 
+    /// The HTTP address of its ingress.
+    pub fn ingress(&self) -> Result<std::net::SocketAddr> {
+        let address = self.ready().get("ingress").and_then(Value::as_str);
+        Ok(address.context("dev has no ingress")?.parse()?)
+    }
+
     /// `http://HOST:PORT` of its API.
     #[must_use]
     pub fn address(&self) -> &str {

@@ -11,6 +11,7 @@
 //! never stops asking), [`chaos`] (random faults), [`registers`] (whether what clients saw can have
 //! happened).
 
+pub mod autoscaled;
 pub mod bounds;
 pub mod chaos;
 mod cli;

@@ -92,6 +92,12 @@ pub(crate) const SUITES: &[Suite] = &[
         prepare: |_, _| Ok(()),
     },
     Suite {
+        name: "autoscale",
+        about: "scales containers under load through leader kills, and analyzes canaries",
+        tests: &["slow_autoscale_"],
+        prepare: |_, _| Ok(()),
+    },
+    Suite {
         name: "network",
         about: "compares generated network policies with connections on three hosts",
         tests: &["::slow_network_"],

@@ -8,7 +8,15 @@ import { toggleSync } from "./sync";
 import { undoRollout } from "./undo";
 import { cancelRuns, restart, runJob, steerRollout } from "./workload";
 
-const AT_A_STEP = ["Canary", "Soaking", "Gated", "GateFailed"];
+const AT_A_STEP = [
+  "Canary",
+  "Soaking",
+  "Gated",
+  "GateFailed",
+  "Analyzing",
+  "AnalysisInconclusive",
+  "AnalysisFailed",
+];
 
 interface Props {
   object: ObjectKey;
@@ -39,7 +47,7 @@ export function WorkloadActions({ object: { kind, namespace, name }, status }: P
       status.generation > 1 &&
       steerRollout("pause", object, status),
     isService &&
-      ["Paused", "GateFailed"].includes(reason) &&
+      ["Paused", "GateFailed", "AnalysisFailed"].includes(reason) &&
       steerRollout("resume", object, status),
     isJob && runJob(object),
     isJob && status.tasks.running > 0 && cancelRuns(object),

@@ -24,6 +24,7 @@ pub(crate) fn name(path: &str) -> ScopedName {
 pub(crate) fn service(path: &str, virtual_ip: &str) -> Change {
     Change::PutService(Service {
         names: Default::default(),
+        autoscaled: None,
         name: name(path),
         kind: "Service".to_owned(),
         virtual_ip: virtual_ip.parse().ok(),

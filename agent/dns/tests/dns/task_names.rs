@@ -14,6 +14,7 @@ _http._tcp.web_app.shop.kelson.internal SRV 0 1 20001 tsk-1.web.shop.kelson-task
 db.shop.kelson.internal A 10.216.1.2, 10.216.2.2
 all.shop.kelson.internal A 10.216.1.9
 far.shop.kelson.internal A 10.214.0.9
+idle.shop.kelson.internal A 10.214.0.9
 db-1.shop.kelson.internal A 10.216.1.3
 mq.shop.svc.cluster.local A 10.214.0.9
 mq.shop.svc.kelson.internal A 10.214.0.9
@@ -60,7 +61,10 @@ fn the_names_of_task_addresses_resolve_without_an_upstream_server() {
         "task": 9, "workload": {"kind": "Service", "namespace": "shop", "name": "db"}, "agent": 1,
         "address": "127.0.0.1", "ports": [], "owners": [], "isProtected": false,
     });
+    let mut idle = service("idle", json!({"isHeadless": true}));
+    idle["putService"]["autoscaled"] = json!({});
     let changes = json!([
+        idle,
         {"network": {"settings": {}, "id": 1, "agent": 1}}, node(1), node(2),
         {"policy": {"putTask": client}}, service("chat.example.test", json!({"aliasOf": "web"})),
         service("web_app", json!({"aliasOf": "web"})),

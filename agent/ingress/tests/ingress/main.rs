@@ -8,6 +8,7 @@ mod connections;
 mod filters;
 mod protocols;
 mod routing;
+mod scale_to_zero;
 mod servers;
 mod support;
 mod tcp;

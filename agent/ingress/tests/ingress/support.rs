@@ -211,6 +211,7 @@ pub(crate) fn certificate(folder: &std::path::Path, name: &str, more: &str) -> S
 pub(crate) fn service(service: &str, endpoints: &[SocketAddr]) -> Vec<Change> {
     let head = Service {
         names: Default::default(),
+        autoscaled: None,
         name: name(service),
         kind: "Service".to_owned(),
         virtual_ip: None,

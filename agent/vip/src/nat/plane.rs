@@ -7,6 +7,7 @@ use std::os::fd::{AsFd as _, OwnedFd};
 use std::time::Duration;
 
 use ipnet::Ipv4Net;
+use kelson_agent_catalog::Ejections;
 use kelson_agent_network::{
     HostPorts, Integrity, Netlink, Netns, NetworkError, NextHop, Ruleset, abort_socket,
     delete_flows, find_flows, is_local, keep_half_closed_connections,
@@ -17,10 +18,12 @@ use tokio::io::unix::AsyncFd;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep_until};
 
+use super::monitor::{Monitor, Target};
 use super::table::{Table, Wanted};
 use crate::containers::ContainerNetwork;
 use crate::frontends::{Frontend, Frontends, Lost};
 use crate::handle::{Attachment, ServeDns};
+use crate::paths::paths_of;
 use crate::plane::{DataPlane, Wait, during};
 use crate::site::Site;
 
@@ -31,6 +34,7 @@ const BACKLOG: usize = 32 << 20;
 /// Without root, `nft` cannot send more than about 200 kB at once. A transaction ends after this
 /// many elements.
 const ROOTLESS_ELEMENTS: usize = 1000;
+const MONITOR_RETRY: Duration = Duration::from_secs(60);
 
 pub(crate) struct Nat {
     router: Netns,
@@ -45,6 +49,10 @@ pub(crate) struct Nat {
     table: Table,
     host_ports: HostPorts,
     flush_at: Option<Instant>,
+    /// Starts with the first autoscaled service.
+    monitor: Option<Monitor>,
+    /// Why it cannot, and since when. Other services must work on a Linux that lacks its modules.
+    monitor_failure: Option<(String, Instant)>,
 }
 
 impl Nat {
@@ -93,6 +101,8 @@ impl Nat {
             events,
             host_ports: HostPorts::default(),
             flush_at: None,
+            monitor: None,
+            monitor_failure: None,
         })
     }
 
@@ -139,6 +149,13 @@ impl Nat {
         wanted.extend(self.resolve(frontends, frontends.all().map(|it| *it.0)));
         let mut table = Table::new(name);
         let mut scripts = table.advance(wanted, self.transaction_limit());
+        if let Some(monitor) = &self.monitor {
+            let all = frontends.autoscaled.iter().map(|it| (*it, true));
+            scripts.extend(table.set_autoscaled(monitor.group, all, self.transaction_limit()));
+            if self.router.is_host() {
+                scripts = vec![scripts.concat()];
+            }
+        }
         if let Some(first) = scripts.first_mut() {
             first.insert_str(0, &table.define(frontends.range, self.name_server));
         }
@@ -160,6 +177,46 @@ impl Nat {
         replace(&mut self.rules, &scripts)?;
         keep_half_closed_connections();
         copy.map_or(Ok(()), |it| Ruleset::delete(&it))
+    }
+
+    fn start_monitor(&mut self, frontends: &Frontends) {
+        if frontends.autoscaled.is_empty() {
+            self.monitor_failure = None;
+            frontends.catalog.load().set_partial(false);
+        } else if self.monitor.is_none() && self.monitor_failure.is_none() {
+            match Monitor::start(&self.router, &self.site, &frontends.catalog) {
+                Ok(monitor) => self.monitor = Some(monitor),
+                Err(error) => self.stop_monitor(frontends, &error),
+            }
+        }
+    }
+
+    fn stop_monitor(&mut self, frontends: &Frontends, error: &dyn std::fmt::Display) {
+        (self.monitor, self.monitor_failure) = (None, Some((error.to_string(), Instant::now())));
+        frontends.catalog.load().set_partial(true);
+    }
+
+    /// Describes a virtual IP to the monitor, if its service is autoscaled.
+    fn target(&self, frontends: &Frontends, address: Ipv4Addr) -> Option<Target> {
+        let service = frontends.owners.get(frontends.autoscaled.get(&address)?)?;
+        let paths = paths_of(
+            &frontends.catalog.service(service)?.endpoints,
+            &Ejections::default(),
+        );
+        let resolve = |it: &SocketAddrV4| self.host_ports.resolve(false, *it);
+        let tcp = frontends.at(address).filter(|it| !it.is_udp);
+        Some(Target {
+            service: service.clone(),
+            served: tcp
+                .filter_map(|it| {
+                    Some((it.address.port(), resolve(frontends.backends(it).first()?)))
+                })
+                .collect(),
+            tasks: paths
+                .iter()
+                .map(|(at, it)| (resolve(at), it.task))
+                .collect(),
+        })
     }
 
     fn install_routes(&self, frontends: &Frontends) -> io::Result<()> {
@@ -245,10 +302,22 @@ impl DataPlane for Nat {
     fn install(&mut self, frontends: &Frontends) -> io::Result<()> {
         self.router.enter(|| self.install_routes(frontends))??;
         self.read_host_ports()?;
-        self.router
-            .clone()
-            .enter(|| self.install_table(frontends))?
-            .map_err(io::Error::other)?;
+        self.monitor_failure = None;
+        self.start_monitor(frontends);
+        let router = self.router.clone();
+        let mut installed = router.enter(|| self.install_table(frontends))?;
+        if let (Err(error), Some(_)) = (&installed, &self.monitor) {
+            self.stop_monitor(frontends, error);
+            installed = router.enter(|| self.install_table(frontends))?;
+        }
+        installed.map_err(io::Error::other)?;
+        if let Some(monitor) = &self.monitor {
+            let all = frontends.autoscaled.iter();
+            monitor.replace(
+                all.filter_map(|it| Some((*it, self.target(frontends, *it)?)))
+                    .collect(),
+            );
+        }
         self.flush_at.get_or_insert(Instant::now() + UDP_GRACE);
         Ok(())
     }
@@ -264,14 +333,29 @@ impl DataPlane for Nat {
             changed.extend(affected.map(|it| *it.0));
         }
         let (wanted, limit) = (
-            self.resolve(frontends, changed.into_iter()),
+            self.resolve(frontends, changed.iter().copied()),
             self.transaction_limit(),
         );
-        let scripts = self.table.advance(wanted, limit);
+        self.start_monitor(frontends);
+        let (mut scripts, mut targets) = (Vec::new(), Vec::new());
+        if let Some(monitor) = &self.monitor {
+            let addresses = BTreeSet::from_iter(changed.iter().map(|it| *it.address.ip()));
+            targets.extend(
+                addresses
+                    .into_iter()
+                    .map(|it| (it, self.target(frontends, it))),
+            );
+            let flags = targets.iter().map(|it| (it.0, it.1.is_some()));
+            scripts = self.table.set_autoscaled(monitor.group, flags, limit);
+        }
+        scripts.extend(self.table.advance(wanted, limit));
         for script in scripts.iter().filter(|it| !it.is_empty()) {
             self.router
                 .enter(|| self.rules.update(script))?
                 .map_err(io::Error::other)?;
+        }
+        if let Some(monitor) = &self.monitor {
+            monitor.update(targets);
         }
         if std::mem::take(&mut self.table.strands_udp_flows) {
             self.flush_at.get_or_insert(Instant::now() + UDP_GRACE);
@@ -282,6 +366,14 @@ impl DataPlane for Nat {
     fn inspect(&mut self, frontends: &Frontends, is_periodic: bool) -> io::Result<Integrity> {
         if is_periodic && self.router.enter(|| self.restore_routes(frontends))?? {
             return Ok(Integrity::Changed);
+        }
+        if is_periodic
+            && self
+                .monitor_failure
+                .as_ref()
+                .is_some_and(|it| it.1.elapsed() > MONITOR_RETRY)
+        {
+            return Ok(Integrity::Unknown);
         }
         Ok(match self.rules.integrity() {
             // Otherwise two agents could overflow each other's queue in a tight loop.
@@ -314,6 +406,14 @@ impl DataPlane for Nat {
         if let Err(error) = end() {
             tracing::warn!(%error, "cannot end the connections to a lost node");
         }
+    }
+
+    fn problem(&self) -> Option<String> {
+        let (cause, _) = self.monitor_failure.as_ref()?;
+        Some(format!(
+            "virtual IPs cannot measure or wake autoscaled services: {cause}; load the Linux \
+             modules nft_log, nfnetlink_log and nf_conntrack_netlink"
+        ))
     }
 
     fn lingers_until(&self) -> Option<Instant> {

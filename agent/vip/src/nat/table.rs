@@ -12,6 +12,9 @@ use ipnet::Ipv4Net;
 
 use crate::frontends::{ANY_PORT, Frontend};
 
+/// The log prefix of a SYN that is dropped because it has no backend.
+pub(super) const HELD: &str = "held";
+
 /// Frontends with their new backends.
 pub(super) type Wanted = Vec<(Frontend, BTreeSet<SocketAddrV4>)>;
 /// A protocol and a number of backends.
@@ -24,6 +27,8 @@ pub(super) struct Table {
     backends: BTreeMap<Frontend, Vec<SocketAddrV4>>,
     /// With the number of frontends that use each.
     chains: BTreeMap<Chain, usize>,
+    /// The elements of the set `autoscaled`, once it exists.
+    autoscaled: Option<BTreeSet<Ipv4Addr>>,
     /// Whether a backend that can have UDP flows has been removed. The reader resets it.
     pub(super) strands_udp_flows: bool,
 }
@@ -58,6 +63,7 @@ impl Table {
             name,
             backends: BTreeMap::new(),
             chains: BTreeMap::new(),
+            autoscaled: None,
             strands_udp_flows: false,
         }
     }
@@ -114,6 +120,66 @@ impl Table {
                 }}
             }}\n"
         )
+    }
+
+    /// Returns the transactions that add addresses to the set `autoscaled` or remove them.
+    pub(super) fn set_autoscaled(
+        &mut self,
+        group: u16,
+        addresses: impl Iterator<Item = (Ipv4Addr, bool)>,
+        limit: usize,
+    ) -> Vec<String> {
+        let mut scripts = Vec::from_iter(
+            self.autoscaled
+                .is_none()
+                .then(|| self.define_autoscaled(group)),
+        );
+        let (known, mut added, mut deleted) = (
+            self.autoscaled.get_or_insert_default(),
+            Vec::new(),
+            Vec::new(),
+        );
+        for (address, is_autoscaled) in addresses {
+            match is_autoscaled {
+                true => added.extend(known.insert(address).then(|| address.to_string())),
+                false => deleted.extend(known.remove(&address).then(|| address.to_string())),
+            }
+        }
+        for (command, elements) in [("add", added), ("delete", deleted)] {
+            for part in elements.chunks(limit).map(|it| it.join(",\n")) {
+                scripts.push(format!(
+                    "{command} element ip {} autoscaled {{ {part} }}\n",
+                    self.name
+                ));
+            }
+        }
+        scripts
+    }
+
+    /// Logs each new connection to an autoscaled service. NAT chains end at the first translation,
+    /// so of all tables of a host, only the one that translates it does.
+    ///
+    /// A SYN that none has translated is logged by all, and then dropped. That precedes network
+    /// policy, which cannot judge a virtual IP.
+    fn define_autoscaled(&self, group: u16) -> String {
+        let (name, syn) = (
+            &self.name,
+            "tcp flags & (syn | ack) == syn ip daddr @autoscaled",
+        );
+        let mut script = format!("add set ip {name} autoscaled {{ type ipv4_addr; }}\n");
+        for (nat, hook, source) in [
+            ("from_host", "output", ""),
+            ("from_containers", "prerouting", "iifname \"kelson*\""),
+        ] {
+            script += &format!(
+                "insert rule ip {name} {nat} {source} ip daddr @autoscaled meta l4proto tcp log group {group}
+                 add chain ip {name} wake_{nat} {{ type filter hook {hook} priority -96; }}
+                 add rule ip {name} wake_{nat} {source} {syn} log prefix \"{HELD}\" group {group}
+                 add chain ip {name} hold_{nat} {{ type filter hook {hook} priority -95; }}
+                 add rule ip {name} hold_{nat} {source} {syn} drop\n"
+            );
+        }
+        script
     }
 
     pub(super) fn leads_to(&self, frontend: Frontend, backend: SocketAddrV4) -> bool {

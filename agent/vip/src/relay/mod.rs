@@ -11,6 +11,7 @@ mod budget;
 mod dialer;
 mod hub;
 mod plane;
+mod service_port;
 mod sockets;
 pub(crate) mod tcp;
 pub(crate) mod udp;

@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use kelson_agent_network::{Integrity, Netlink, Netns, NextHop};
+use kelson_model::discovery::ScopedName;
 use kelson_shim::namespaces::Handle;
 use rustix::process::{Resource, geteuid, getrlimit};
 use tokio::net::{TcpListener, UdpSocket};
@@ -15,6 +16,7 @@ use tokio::task::JoinSet;
 
 use super::dialer::FromHost;
 use super::hub::Hub;
+use super::service_port::ServicePort;
 use super::{Budget, tcp, udp};
 use crate::containers::standalone_tasks;
 use crate::frontends::{Frontend, Frontends, Lost};
@@ -38,7 +40,8 @@ pub(crate) struct Relay {
     hub: Hub,
     /// Present if the agent is root.
     host: Option<Netlink>,
-    listeners: BTreeMap<Frontend, watch::Sender<Vec<SocketAddrV4>>>,
+    /// Each with the service for which it counts connections.
+    listeners: BTreeMap<Frontend, (ScopedName, watch::Sender<Vec<SocketAddrV4>>)>,
     /// The directories of the tasks that are linked.
     tasks: BTreeSet<PathBuf>,
     max_listeners: usize,
@@ -76,13 +79,21 @@ impl Relay {
         })
     }
 
-    fn set(&mut self, frontend: Frontend, backends: &[SocketAddrV4]) -> io::Result<()> {
+    fn set(&mut self, frontend: Frontend, frontends: &Frontends) -> io::Result<()> {
         self.waiting.remove(&frontend);
-        if backends.is_empty() || frontend.is_wildcard() {
+        let (backends, owner) = (
+            frontends.backends(frontend),
+            frontends.owners.get(frontend.address.ip()),
+        );
+        let Some(owner) = owner.filter(|_| frontends.contains(frontend) && !frontend.is_wildcard())
+        else {
             self.listeners.remove(&frontend);
-        } else if let Some(listener) = self.listeners.get(&frontend) {
+            return Ok(());
+        };
+        let known = self.listeners.get(&frontend);
+        if let Some((_, listener)) = known.filter(|it| it.0 == *owner || frontend.is_udp) {
             listener.send_replace(backends.to_vec());
-        } else if self.listeners.len() >= self.max_listeners {
+        } else if known.is_none() && self.listeners.len() >= self.max_listeners {
             self.waiting.insert(frontend);
         } else {
             let socket = self
@@ -104,11 +115,16 @@ impl Relay {
                     TcpListener::from_std(socket.into())?,
                     backends,
                     Arc::new(FromHost),
-                    Some((frontend, self.lost.clone())),
+                    Some(ServicePort {
+                        frontend,
+                        lost: self.lost.clone(),
+                        catalog: frontends.catalog.clone(),
+                        meter: frontends.catalog.meter(owner),
+                    }),
                     quota,
                 ));
             }
-            self.listeners.insert(frontend, sender);
+            self.listeners.insert(frontend, (owner.clone(), sender));
         }
         Ok(())
     }
@@ -180,13 +196,13 @@ impl DataPlane for Relay {
         // A listener that cannot be opened must not leave the others with stale backends.
         let mut result = Ok(());
         for frontend in changed {
-            result = result.and(self.set(frontend, frontends.backends(frontend)));
+            result = result.and(self.set(frontend, frontends));
             result = result.and(self.route_from_host(frontends, *frontend.address.ip()));
         }
         while self.listeners.len() < self.max_listeners
             && let Some(frontend) = self.waiting.pop_first()
         {
-            self.set(frontend, frontends.backends(frontend))?;
+            self.set(frontend, frontends)?;
         }
         result
     }

@@ -8,14 +8,13 @@ use std::time::Duration;
 use socket2::{SockRef, Socket, TcpKeepalive};
 use tokio::io::copy_bidirectional_with_sizes;
 use tokio::net::{TcpListener, TcpSocket, TcpStream};
-use tokio::sync::broadcast;
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 
 use super::Dialer;
 use super::budget::Quota;
 use super::plane::Backends;
-use crate::frontends::{Frontend, Lost};
+use super::service_port::ServicePort;
 
 const ATTEMPTS: usize = 3;
 /// For each backend but the last. It allows one retransmitted SYN.
@@ -26,15 +25,12 @@ const ACCEPT_BACKOFF: Duration = Duration::from_millis(500);
 const KEEPALIVE: TcpKeepalive = TcpKeepalive::new().with_time(Duration::from_secs(60));
 const BUFFER: usize = 32 << 10;
 
-/// A frontend, and the announcements of lost backends.
-type Losses = (Frontend, broadcast::Sender<Arc<Lost>>);
-
 /// Balances in round robin. After the frontend's removal, it waits for its connections.
 pub(crate) async fn serve(
     listener: TcpListener,
     mut changes: Backends,
     dialer: Arc<dyn Dialer>,
-    lost: Option<Losses>,
+    service: Option<ServicePort>,
     quota: Arc<Quota>,
 ) {
     let (mut connections, backends, mut next) = (JoinSet::new(), changes.clone(), 0_usize);
@@ -47,9 +43,9 @@ pub(crate) async fn serve(
             return reset(&client);
         };
         next = next.wrapping_add(1);
-        let (backends, lost, dialer) = (backends.clone(), lost.clone(), Arc::clone(&dialer));
+        let (backends, service, dialer) = (backends.clone(), service.clone(), Arc::clone(&dialer));
         connections.spawn(async move {
-            if let Err(error) = relay(client, source, &*dialer, next, backends, lost).await {
+            if let Err(error) = relay(client, source, &*dialer, next, backends, service).await {
                 tracing::debug!(%error, "a relayed connection failed");
             }
             drop(permit);
@@ -89,19 +85,25 @@ async fn relay(
     dialer: &dyn Dialer,
     turn: usize,
     backends: Backends,
-    losses: Option<Losses>,
+    service: Option<ServicePort>,
 ) -> io::Result<()> {
-    let (peer, mut backend) = connect(backends, turn, || dialer.socket(source, false))
-        .await
-        .inspect_err(|_| reset(&client))?;
-    let lost = losses
+    let open = || dialer.socket(source, false);
+    let connected = match &service {
+        Some(service) => service
+            .connect(backends, turn, open)
+            .await
+            .map(|it| (it.0, Some(it.1))),
+        None => connect(backends, turn, open).await.map(|it| (it, None)),
+    };
+    let ((peer, mut backend), _in_flight) = connected.inspect_err(|_| reset(&client))?;
+    let lost = service
         .as_ref()
-        .map(|(frontend, it)| (*frontend, it.subscribe()));
+        .map(|it| (it.frontend, it.lost.subscribe()));
     for stream in [&client, &backend] {
         stream.set_nodelay(true)?;
         SockRef::from(stream).set_tcp_keepalive(&KEEPALIVE)?;
     }
-    // `losses` keeps the channel open.
+    // `service` keeps the channel open.
     let is_lost = async {
         let Some((frontend, mut lost)) = lost else {
             return std::future::pending().await;
@@ -118,7 +120,7 @@ async fn relay(
 }
 
 /// Gives up on a backend as soon as it is ejected or removed.
-async fn connect(
+pub(super) async fn connect(
     mut backends: Backends,
     turn: usize,
     open: impl Fn() -> io::Result<Socket>,

@@ -230,6 +230,9 @@ pub struct ObjectStatus {
     /// Present while a user's rollback keeps it from the specification in git.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub rollback: Option<crate::rollback::RollbackStatus>,
+    /// Present if the autoscaler sets its count.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub autoscale: Option<crate::autoscale::AutoscaleStatus>,
 }
 
 impl ObjectStatus {

@@ -538,6 +538,12 @@ pub struct WhyReport {
     /// Whether the connection in the parameter `to` is possible.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub is_reachable: Option<bool>,
+    /// The bounds, count and last decision of an autoscaled workload.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub autoscale: Option<crate::autoscale::AutoscaleStatus>,
+    /// The current values of its metrics.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub scale_inputs: Vec<crate::autoscale::ScaleInput>,
 }
 
 /// One link of the chain from an object to what it waits for.

@@ -88,6 +88,9 @@ pub struct Service {
     /// How its names resolve.
     #[serde(default, skip_serializing_if = "ServiceNames::is_default")]
     pub names: ServiceNames,
+    /// Set if proxies measure its load, and hold its requests while it has no ready endpoint.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub autoscaled: Option<Box<crate::load::Autoscaled>>,
 }
 
 /// The DNS options of a service.
@@ -306,6 +309,9 @@ pub enum Interest {
         /// The newest cluster version whose Route fields it understands; absent: the first ones.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         route_version: Option<u32>,
+        /// Whether it sends [`Interest::Load`].
+        #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+        reports_load: bool,
     },
     /// Subscribes to a service, which may not exist.
     Add(ScopedName),
@@ -313,4 +319,6 @@ pub enum Interest {
     Remove(ScopedName),
     /// Acknowledges a [`Change::Barrier`] and all earlier ones.
     Applied(u64),
+    /// Reports load. Only a member that has sent an autoscaled service understands it.
+    Load(crate::load::LoadReport),
 }

@@ -4,6 +4,7 @@ pub mod address_range;
 pub mod discovery;
 pub mod endpoints;
 pub mod host_claims;
+pub mod load;
 pub mod policy;
 pub mod policy_check;
 pub mod roles;

@@ -23,16 +23,19 @@ pub enum ConfigKind {
     Registry,
     /// An OTLP or syslog destination.
     LogSink,
+    /// A Prometheus server that the autoscaler may query.
+    Prometheus,
 }
 
 impl ConfigKind {
     /// Every kind.
-    pub const ALL: [Self; 5] = [
+    pub const ALL: [Self; 6] = [
         Self::Receiver,
         Self::Git,
         Self::Webhook,
         Self::Registry,
         Self::LogSink,
+        Self::Prometheus,
     ];
 
     /// Its name in commands and in the API.
@@ -43,6 +46,7 @@ impl ConfigKind {
             Self::Webhook => "webhook",
             Self::Registry => "registry",
             Self::LogSink => "log-sink",
+            Self::Prometheus => "prometheus",
         }
     }
 

@@ -1,5 +1,6 @@
 //! Objects, frameworks, task templates, tasks and volumes.
 
+pub mod autoscale;
 pub mod backup_schedule;
 pub mod backup_spec;
 pub mod backup_status;

@@ -60,6 +60,9 @@ pub enum Series {
     Ingress,
     /// The tasks of one version.
     Tasks(Version),
+    /// Those of them whose template has this [`fingerprint`](super::fingerprint). A task is in only
+    /// one of the two series.
+    Template(Version, u64),
     /// The requests of a Route, a workload and a generation, as far as each was determined.
     Requests(Option<ObjectKey>, Option<ObjectKey>, Option<u64>),
 }
@@ -196,7 +199,7 @@ impl Store {
     }
 
     /// Visits the wanted series in the segments that overlap a period.
-    pub(super) fn scan(
+    pub(crate) fn scan(
         &self,
         period: Range<u64>,
         is_wanted: &dyn Fn(&Series) -> bool,

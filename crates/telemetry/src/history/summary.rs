@@ -110,7 +110,9 @@ impl Summary {
         let is_wanted = |series: &Series| match series {
             Series::Node | Series::Ingress => true,
             Series::Capacity => *scope == Scope::Cluster,
-            Series::Tasks((workload, _)) => scope.contains(workload),
+            Series::Tasks((workload, _)) | Series::Template((workload, _), _) => {
+                scope.contains(workload)
+            }
             Series::Requests(route, workload, _) => scope.contains_any([route, workload]),
         };
         let mut summary = Self::default();
@@ -139,7 +141,7 @@ impl Summary {
                     summary.latest = ends.fold(summary.latest, u64::max);
                     None
                 }
-                Series::Tasks(version) => Some(version.clone()),
+                Series::Tasks(version) | Series::Template(version, _) => Some(version.clone()),
                 Series::Requests(_, workload, generation) => {
                     workload.clone().map(|it| (it, *generation))
                 }

@@ -1,6 +1,8 @@
 //! What is answered at which path.
 
+use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 use std::path::Path;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use crate::options::Options;
@@ -75,7 +77,18 @@ pub(crate) fn answer(options: &Options, request: &Request, uptime: Duration) -> 
     }
 }
 
+/// Whether the next request fails. The sequence depends only on the seed.
+fn should_fail(options: &Options) -> bool {
+    static REQUESTS: AtomicU64 = AtomicU64::new(0);
+    let mut hasher = DefaultHasher::new();
+    (options.seed, REQUESTS.fetch_add(1, Ordering::Relaxed)).hash(&mut hasher);
+    hasher.finish() % 100 < u64::from(options.error_percent)
+}
+
 fn root(options: &Options) -> Answer {
+    if should_fail(options) {
+        return Answer::text(500, "injected error");
+    }
     let Some(file) = &options.file else {
         return Answer::text(200, options.text.clone());
     };

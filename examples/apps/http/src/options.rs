@@ -13,6 +13,8 @@ Usage: example-http [OPTIONS]
   --port PORT             (default: $PORT_HTTP, else $PORT, else 8080; 0 picks one)
   --start-after DURATION  wait before listening
   --slow DURATION         wait before each answer
+  --error-percent N       / answers 500 to this percentage of requests, at random
+  --seed N                selects which requests fail (default: 0)
   --drain DURATION        after SIGTERM, go on accepting for this long (default: 0s)
   --unhealthy             /health answers 503 from the start
   --unhealthy-after DURATION
@@ -41,6 +43,8 @@ pub(crate) struct Options {
     pub(crate) port: u16,
     pub(crate) start_after: Duration,
     pub(crate) slow: Duration,
+    pub(crate) error_percent: u8,
+    pub(crate) seed: u64,
     pub(crate) drain: Duration,
     pub(crate) unhealthy_after: Option<Duration>,
     pub(crate) crash_after: Option<Duration>,
@@ -61,6 +65,8 @@ impl Options {
             port: 8080,
             start_after: Duration::ZERO,
             slow: Duration::ZERO,
+            error_percent: 0,
+            seed: 0,
             drain: Duration::ZERO,
             unhealthy_after: None,
             crash_after: None,
@@ -93,6 +99,8 @@ impl Options {
                 "--port" => options.port = parse_number(&value()?)?,
                 "--start-after" => options.start_after = parse_duration(&value()?)?,
                 "--slow" => options.slow = parse_duration(&value()?)?,
+                "--error-percent" => options.error_percent = parse_number(&value()?)?,
+                "--seed" => options.seed = parse_number(&value()?)?,
                 "--drain" => options.drain = parse_duration(&value()?)?,
                 "--unhealthy" => options.unhealthy_after = Some(Duration::ZERO),
                 "--unhealthy-after" => options.unhealthy_after = Some(parse_duration(&value()?)?),

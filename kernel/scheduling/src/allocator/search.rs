@@ -218,11 +218,13 @@ impl Search {
 
     /// Finds an agent for up to `max` tasks.
     pub(super) fn next(&mut self, context: &SearchContext<'_>, max: u32) -> Option<(AgentId, u32)> {
-        let found = match (&self.lanes, context.demand.placement) {
-            (Some(_), _) => self.next_of_lanes(context),
-            (None, Placement::Spread) => self.next_spread(context, max),
-            (None, Placement::Pack) => self.next_packed(context, max),
-        };
+        let found =
+            self.warm_agent(context)
+                .or_else(|| match (&self.lanes, context.demand.placement) {
+                    (Some(_), _) => self.next_of_lanes(context),
+                    (None, Placement::Spread) => self.next_spread(context, max),
+                    (None, Placement::Pack) => self.next_packed(context, max),
+                });
         let found = found.or_else(|| {
             let is_last_resort = !self.has_found;
             let agent = self.suspect.pop().filter(|_| is_last_resort)?;
@@ -233,6 +235,34 @@ impl Search {
             self.domains.add_task(capacity);
         }
         Some(found)
+    }
+
+    /// For the first task of a start from zero, an agent that has the images. Preferences and the
+    /// namespace's reservations come first.
+    fn warm_agent(&mut self, context: &SearchContext<'_>) -> Option<(AgentId, u32)> {
+        let (state, workload) = (context.state, context.demand.workload);
+        if self.has_found || context.offered.is_some_and(|it| !it.is_empty()) {
+            return None;
+        }
+        let warm = &state.object_of(workload)?.scale.as_ref()?.warm_agents;
+        // Lanes count their own placements, which matters only if more follow.
+        if self.lanes.is_some() && context.demand.count > 1
+            || state.live_tasks_of(workload).any(|it| it.stop().is_none())
+        {
+            return None;
+        }
+        let score = |capacity| context.pools.score(context.pool, capacity);
+        let best = score(context.eligible().next()?);
+        let is_reserved = |agent| reserved_count(context, agent) > 0;
+        let has_reservation = self.reserving.iter().any(|it| is_reserved(it.2));
+        let agent = warm.iter().copied().find(|agent| {
+            let capacity = context.capacities.get(*agent);
+            capacity.is_some_and(|it| it.agent.claim.is_none() && score(it) == best)
+                && (!has_reservation || is_reserved(*agent))
+                && self.count_on(context, *agent, 1) > 0
+        })?;
+        self.visited.insert(agent);
+        Some(self.give(agent, 0, 1))
     }
 
     /// Whether an agent can be offered as an additional choice. Topology constraints leave no

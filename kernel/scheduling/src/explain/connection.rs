@@ -351,6 +351,12 @@ impl Trace<'_> {
             state,
             tasks.filter(|it| Readiness::for_task(state, *it).is_some_and(Readiness::gets_traffic)),
         );
+        if ready.is_empty() && is_visible && service.is_idle() {
+            let message = format!(
+                "{host} is scaled to zero, so the path to its tasks cannot be checked until load starts one"
+            );
+            return self.fail("Idle", message);
+        }
         if ready.is_empty() {
             let why = explain_endpoints(state, service)
                 .pop()

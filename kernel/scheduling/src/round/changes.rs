@@ -227,9 +227,12 @@ fn mark_object(state: &State, memory: &mut RoundMemory, key: &ObjectKey) {
     let Some(seat) = state.seat_of(key) else {
         return;
     };
+    // An autoscaled count is not a column of the row.
+    let is_scaled =
+        Some(object.row_changed) > memory.scanned && state.autoscaled_count(key).is_some();
     let known = memory.seat(&seat);
     if let Some(row) = workload_row(state, object) {
-        if known.rows.get(&row.id) == Some(&row) {
+        if !is_scaled && known.rows.get(&row.id) == Some(&row) {
             return;
         }
         known.rows.insert(row.id, row);

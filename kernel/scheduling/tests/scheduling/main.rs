@@ -7,6 +7,7 @@
 )]
 
 mod allocator;
+mod autoscale;
 mod eviction;
 mod explain;
 mod leader;

@@ -151,6 +151,7 @@ const ROUTES: &[Route] = &[
     route("/v1/port-forward", OPERATOR, Scope::Task),
     route("/v1/timeline", READER, Scope::MaybeObject),
     route("/v1/metrics/history", READER, Scope::MaybeObject),
+    route("/v1/metrics/recommendations", READER, Scope::MaybeObject),
     route("/v1/access-log", READER, Scope::MaybeObject),
     route("/v1/usage", READER, Scope::MaybeObject),
     route("/v1/usage/total", READER, Scope::MaybeObject),
@@ -203,6 +204,7 @@ const ROUTES: &[Route] = &[
     route("/kelson.v1.Discovery/Watch", AGENT, Scope::Unscoped),
     route("/kelson.v1.Discovery/AwaitRemoval", AGENT, Scope::Unscoped),
     route("/kelson.v1.Discovery/AwaitProxies", MEMBER, Scope::Cluster),
+    route("/kelson.v1.Discovery/ForwardLoad", MEMBER, Scope::Cluster),
     route("/kelson.v1.Configuration/Poll", AGENT, Scope::Unscoped),
     route("/kelson.v1.Secrets/Get", AGENT, Scope::Unscoped),
     // The Raft layer rejects removed members itself.

@@ -8,12 +8,13 @@ use kelson_model::report::{LoopReport, LoopState};
 use kelson_model::view::{Explanation, WhyReport};
 use kelson_scheduling::explain::connection::{Destination, explain_connection};
 use kelson_scheduling::explain::{
-    SeatSnapshot, explain_absent, explain_from_snapshot, explain_unhealthy,
+    METRICS_MISSING, SeatSnapshot, explain_absent, explain_autoscale, explain_from_snapshot,
+    explain_unhealthy,
 };
 use kelson_state::authz::Requester;
 use kelson_state::endpoints::explain_endpoints;
 use kelson_state::object::Object;
-use kelson_state::report::explain_symptom;
+use kelson_state::report::{explain_symptom, object_status};
 
 use crate::api::http::{HttpError, HttpResult, QueryParams, reply};
 use crate::api::read_consistency;
@@ -48,6 +49,8 @@ pub(crate) async fn why(
                 object: object.key,
                 lines,
                 is_reachable: Some(is_reachable),
+                autoscale: None,
+                scale_inputs: Vec::new(),
             }
         });
         return reply(
@@ -63,6 +66,9 @@ pub(crate) async fn why(
             // Hold the round lock only for this copy, not for the scan of agents and tasks.
             let round_view = SeatSnapshot::capture(&state, &kernel.memory(), &key, now);
             let limit = (!read_consistency::reads_all(&kernel, &who)).then_some(namespace);
+            let workload = state.objects.get(&key).and_then(|it| it.workload);
+            let latest =
+                workload.and_then(|it| kernel.metrics().autoscaler().latest().get(&it).cloned());
             let explain = move || {
                 let mut lines =
                     explain_from_snapshot(&state, &round_view, &key, now).unwrap_or_default();
@@ -77,14 +83,27 @@ pub(crate) async fn why(
                         .into_iter()
                         .flat_map(|it| explain_endpoints(&state, it)),
                 );
-                lines
+                let scaled = object.filter(|it| it.scale.is_some());
+                (
+                    lines,
+                    scaled.and_then(|it| object_status(&state, it).autoscale),
+                )
             };
-            let lines = blocking(explain).await;
-            let lines = lines.map_err(|error| HttpError::unavailable(error.to_string()))?;
+            let explained = blocking(explain).await;
+            let (mut lines, autoscale) =
+                explained.map_err(|error| HttpError::unavailable(error.to_string()))?;
+            if let Some(status) = &autoscale {
+                lines.extend(explain_autoscale(status, latest.as_ref()));
+                if lines.iter().any(|it| it.reason == METRICS_MISSING) {
+                    lines.retain(|it| it.reason != "AsItShouldBe");
+                }
+            }
             return reply(WhyReport {
                 object,
                 is_reachable: None,
                 lines: blocked(&kernel).chain(lines).collect(),
+                autoscale,
+                scale_inputs: latest.map(|it| it.inputs).unwrap_or_default(),
             });
         }
         Err(missing) => missing,
@@ -96,6 +115,8 @@ pub(crate) async fn why(
     match explain_absent(&state, params.kind.as_deref(), &namespace, name) {
         Some(absent) => reply(WhyReport {
             object: absent.key,
+            autoscale: None,
+            scale_inputs: Vec::new(),
             is_reachable: None,
             lines: blocked(&kernel).chain(absent.lines).collect(),
         }),

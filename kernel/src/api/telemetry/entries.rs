@@ -36,7 +36,7 @@ const NODE_REASONS: [&str; 9] = [
     "ClusterVersion",
 ];
 /// The reasons that mean trouble, besides those that end in `Failed`.
-const PROBLEMS: [&str; 15] = [
+const PROBLEMS: [&str; 16] = [
     "AddressConflict",
     "AgentGone",
     "AgentLost",
@@ -50,6 +50,7 @@ const PROBLEMS: [&str; 15] = [
     "NodeConditionRaised",
     "Quarantined",
     "RolledBack",
+    "ScalingHeld",
     "UpgradeHalted",
     "VolumeMissing",
 ];
@@ -328,7 +329,9 @@ fn category_of(event: &Event) -> Option<Category> {
         _ if is_manual => Category::Manual,
         _ if reason.starts_with("Alert") => Category::Alert,
         _ if NODE_REASONS.iter().any(|it| reason.starts_with(it)) => Category::Node,
-        "Note" | "Quarantined" => Category::Rollout,
+        "Note" | "Quarantined" | "ScaledUp" | "ScaledDown" | "AutoscaleRemoved" => {
+            Category::Rollout
+        }
         _ if reason.starts_with("Object") || reason.starts_with("Roll") => Category::Rollout,
         _ => Category::Other,
     })

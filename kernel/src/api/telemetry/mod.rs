@@ -3,8 +3,10 @@
 
 mod entries;
 mod nodes;
+mod recommendations;
 mod selection;
 mod timeline;
 
 pub(crate) use nodes::{access_log, history};
+pub(crate) use recommendations::recommendations;
 pub(crate) use timeline::timeline;

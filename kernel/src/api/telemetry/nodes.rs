@@ -120,7 +120,7 @@ pub(crate) async fn access_log(
 }
 
 /// Any node may have run a workload, so all are asked unless only requests are wanted.
-async fn ask_all<T: DeserializeOwned>(
+pub(super) async fn ask_all<T: DeserializeOwned>(
     kernel: &Kernel,
     selection: &Selection,
     only_ingress: bool,

@@ -21,6 +21,8 @@ use crate::handle::kernel::Kernel;
 const MAX_POINTS: usize = 1500;
 const MAX_LIMIT: usize = 5000;
 const MAX_TEXT_BYTES: usize = 1024;
+const DEFAULT_PERIOD: Millis = Millis(3_600_000);
+const DEFAULT_MIN_HISTORY: Millis = Millis(3_600_000);
 
 #[derive(Default, Deserialize)]
 #[serde(default, deny_unknown_fields)]
@@ -33,6 +35,7 @@ struct Parameters {
     until: Option<String>,
     points: Option<usize>,
     limit: Option<usize>,
+    min_history: Option<Millis>,
     errors: bool,
     q: String,
     stale: bool,
@@ -49,6 +52,8 @@ pub(super) struct Selection {
     pub(super) until: Option<WallTime>,
     pub(super) window: Window,
     pub(super) limit: usize,
+    /// The history that a recommendation needs.
+    pub(super) min_history: Millis,
     pub(super) only_failures: bool,
     pub(super) text: String,
     /// Whether the caller may also see what belongs to no namespace.
@@ -61,6 +66,16 @@ impl Selection {
         who: &Requester,
         uri: &Uri,
     ) -> Result<Self, HttpError> {
+        Self::parse_with_period(kernel, who, uri, DEFAULT_PERIOD).await
+    }
+
+    /// `period` applies if the query has no `since`.
+    pub(super) async fn parse_with_period(
+        kernel: &Kernel,
+        who: &Requester,
+        uri: &Uri,
+        period: Millis,
+    ) -> Result<Self, HttpError> {
         let (given, now): (Parameters, _) = (parse(uri)?, kernel.wall());
         let until = given
             .until
@@ -70,7 +85,7 @@ impl Selection {
         let end = until.map_or(now, |it| it.min(now));
         let since = match &given.since {
             Some(text) => parse_time("since", text, now)?,
-            None => WallTime(end.0.saturating_sub(3_600_000)),
+            None => WallTime(end.0.saturating_sub(period.0)),
         };
         if let Some(until) = until.filter(|it| *it <= since) {
             return Err(HttpError::bad_request(format!(
@@ -101,6 +116,7 @@ impl Selection {
             until,
             window: Window::covering(since.0 / 1000, end.0 / 1000, points, now.0 / 1000),
             limit: bounded("limit", given.limit.unwrap_or(200), MAX_LIMIT)?,
+            min_history: given.min_history.unwrap_or(DEFAULT_MIN_HISTORY),
             only_failures: given.errors,
             text: given.q,
             reads_cluster,

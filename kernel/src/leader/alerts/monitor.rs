@@ -165,6 +165,10 @@ impl Monitor {
     fn latent_problem(&self, state: &State, object: &Object) -> Option<Explanation> {
         report::explain_restarts(state, object, self.wall)
             .or_else(|| condition::unknown_receiver(state, object, &self.credentials))
+            .or_else(|| {
+                let held = object.scale.as_ref()?.condition.as_ref()?;
+                Some(report::line(&held.reason, &held.message))
+            })
     }
 
     fn outage(&self, state: &State, object: &Object, status: &ObjectStatus) -> Option<Outage> {

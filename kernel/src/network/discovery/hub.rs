@@ -16,6 +16,7 @@ use tonic::Status;
 
 use super::catalog::{Catalog, Dirty};
 use super::indexer::Indexer;
+use super::load::LoadForwarder;
 use crate::handle::kernel::Kernel;
 
 /// The least time between two versions of the catalog, which batches the changes of a busy cluster.
@@ -33,6 +34,7 @@ pub(super) struct Hub {
     registry: Arc<Mutex<Registry>>,
     progress: watch::Receiver<Progress>,
     task: AbortHandle,
+    pub(super) load: Arc<LoadForwarder>,
 }
 
 #[derive(Default)]
@@ -131,10 +133,13 @@ impl Hub {
         let registry = Arc::new(Mutex::new(Registry::default()));
         let (report, progress) = watch::channel(Ok(None));
         let shared = Arc::clone(&registry);
+        let load = Arc::new(LoadForwarder::default());
+        let forwarder = Arc::clone(&load);
         let task = tokio::spawn(async move {
             let Err(failure) = tokio::select! {
                 failure = run_indexer(&kernel, &shared, &report) => failure,
                 failure = watch_quorum(&kernel) => failure,
+                never = forwarder.run(&kernel) => match never {},
             };
             tracing::info!(reason = failure.message(), "closing the discovery streams");
             report.send_modify(|it| *it = Err(failure.clone()));
@@ -148,6 +153,7 @@ impl Hub {
         Self {
             registry,
             progress,
+            load,
             task: task.abort_handle(),
         }
     }

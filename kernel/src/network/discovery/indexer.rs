@@ -6,7 +6,9 @@ use std::sync::Arc;
 use kelson_model::agent::AgentState;
 use kelson_model::discovery::{Endpoint, Reachability, ScopedName, Service, ServiceNames};
 use kelson_model::id::{AgentId, TaskId};
+use kelson_model::namespace::declared_namespace;
 use kelson_model::object::ObjectKey;
+use kelson_model::policy_check::Owner;
 use kelson_model::route::ROUTE;
 use kelson_model::task::TaskState;
 use kelson_state::endpoints::{
@@ -17,6 +19,7 @@ use kelson_state::{RowKey, State, TaskRef};
 use super::catalog::{Candidate, Catalog, Dirty, Entry, changed_keys};
 use super::hosts::Hosts;
 use super::peers::PeerRings;
+use crate::network::autoscaled;
 
 /// Every agent gets every service while agents times records is at most this.
 const BROADCAST_BUDGET: usize = 1_000_000;
@@ -137,6 +140,16 @@ impl Indexer {
             if key.kind == ROUTE {
                 self.index_route(state, ScopedName::from_key(key));
             }
+            if let Some(owner) = declared_namespace(key).map(Owner::Namespace)
+                && old.policy_of(&owner) != state.policy_of(&owner)
+            {
+                for object in state
+                    .autoscaled()
+                    .filter(|it| it.key.namespace.is_within(owner.home()))
+                {
+                    self.index_service(state, &ScopedName::from_key(&object.key), false);
+                }
+            }
             if has_service_changed(old, state, key) {
                 self.index_service(state, &ScopedName::from_key(key), true);
             }
@@ -214,6 +227,7 @@ impl Indexer {
             name: name.clone(),
             kind: object.key.kind.clone(),
             virtual_ip: record.and_then(|it| it.address),
+            autoscaled: autoscaled::describe(state, object).filter(|_| !is_alias),
             names: ServiceNames {
                 alias_of: target.map(|it| it.name),
                 is_headless: !is_alias && object.newest_templates().any(|it| it.network.headless),
@@ -367,6 +381,7 @@ fn has_service_changed(old: &State, new: &State, key: &ObjectKey) -> bool {
         Some((
             object.workload,
             object.is_removed,
+            autoscaled::minimum(object).map(|it| (it, object.target_generation().map(Arc::as_ptr))),
             object.history.last().map(Arc::as_ptr),
             kelson_state::endpoints::standby_of(state, object).map(<[u8]>::to_vec),
         ))

@@ -4,7 +4,8 @@
 //! names resolved by `hosts.rs`. `hub.rs` publishes each version and marks the changed names for
 //! their subscribers. `subscription.rs` diffs those names against what one agent last received, and
 //! `stream.rs` sends the result. `peers.rs` picks the nodes that each proxy probes, and
-//! `removal.rs` collects the proxies' acknowledgements for a stopping task.
+//! `removal.rs` collects the proxies' acknowledgements for a stopping task. `load.rs` passes their
+//! load reports on to the leader.
 //!
 //! *Guarantees*: a stream starts behind a read barrier, so it never takes an agent back in time.
 //! Nothing is queued for a slow agent: it gets the latest version of each changed name. A change
@@ -14,6 +15,9 @@ mod catalog;
 mod hosts;
 mod hub;
 mod indexer;
+mod load;
+#[cfg(test)]
+mod load_tests;
 mod nodes;
 mod peers;
 mod policy;

@@ -8,7 +8,10 @@ use kelson_model::discovery::{Change, Interest, ScopedName};
 use kelson_model::id::{AgentId, Index, TaskId};
 use kelson_proto::PAGE;
 use kelson_proto::v1::discovery_server::Discovery;
-use kelson_proto::v1::{Acknowledged, DiscoveryBatch, DiscoveryRequest, Removal, ServiceVersion};
+use kelson_proto::v1::{
+    Acknowledged, DiscoveryBatch, DiscoveryRequest, LoadAccepted, LoadBatch, Removal,
+    ServiceVersion,
+};
 use kelson_state::authz::Requester;
 use tokio::sync::{mpsc, watch};
 use tokio::time::{interval, sleep, timeout};
@@ -16,6 +19,7 @@ use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Response, Status, Streaming};
 
 use super::hub::{Hub, current_index};
+use super::load::{self, Reporter};
 use super::removal::await_removal;
 use super::subscription::Subscription;
 use crate::handle::kernel::Kernel;
@@ -108,6 +112,13 @@ impl Discovery for DiscoveryService {
         }
     }
 
+    async fn forward_load(
+        &self,
+        request: Request<LoadBatch>,
+    ) -> Result<Response<LoadAccepted>, Status> {
+        load::accept(&self.kernel, request.into_inner()).map(|()| Response::new(LoadAccepted {}))
+    }
+
     async fn watch(
         &self,
         request: Request<Streaming<DiscoveryRequest>>,
@@ -128,13 +139,15 @@ impl Discovery for DiscoveryService {
             acknowledges,
             route_version,
             wants_nodes,
+            reports_load,
         } = interest_of(&first)?
         else {
             return Err(Status::invalid_argument("the first request must be `open`"));
         };
         let index = current_index(&self.kernel).await?;
+        let hub = self.hub();
         let mut subscription = Subscription::new(
-            self.hub().register(index, is_ingress).await?,
+            Arc::clone(&hub).register(index, is_ingress).await?,
             first.host,
             acknowledges,
             (wants_nodes && first.agent != 0).then_some(AgentId(first.agent)),
@@ -143,12 +156,15 @@ impl Discovery for DiscoveryService {
             subscription.add(name)?;
         }
         let kernel = self.kernel.clone();
+        let reporter = reports_load
+            .then(|| hub.load.reporter(&who, AgentId(first.agent)))
+            .flatten();
         let node = is_ingress.then(|| IngressNode::new(who, AgentId(first.agent), route_version));
         let (batches, receiver) = mpsc::channel(1);
         let mut serving = self.serving.clone();
         tokio::spawn(async move {
             let outcome = tokio::select! {
-                outcome = serve(subscription, requests, &kernel, node, &batches) => outcome,
+                outcome = serve(subscription, reporter, requests, &kernel, node, &batches) => outcome,
                 _ = serving.changed() => Err(Status::unavailable("this member is shutting down")),
             };
             if let Err(status) = outcome {
@@ -169,6 +185,7 @@ fn interest_of(request: &DiscoveryRequest) -> Result<Interest, Status> {
 /// Runs until the agent closes either direction.
 async fn serve(
     mut subscription: Subscription,
+    reporter: Option<Reporter>,
     mut requests: Streaming<DiscoveryRequest>,
     kernel: &Kernel,
     node: Option<IngressNode>,
@@ -199,6 +216,7 @@ async fn serve(
                 Some(Interest::Add(name)) => subscription.add(name)?,
                 Some(Interest::Remove(name)) => subscription.registration.set(name, false),
                 Some(Interest::Applied(barrier)) => subscription.acknowledge(barrier),
+                Some(Interest::Load(report)) => reporter.iter().try_for_each(|it| it.send(&report))?,
                 Some(Interest::Open { .. }) => {
                     return Err(Status::invalid_argument("the stream is already open"));
                 }

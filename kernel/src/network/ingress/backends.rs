@@ -14,6 +14,7 @@ use kelson_state::policy::owners_of;
 use kelson_trust::BackendConnector;
 
 use super::condition::Condition;
+use crate::network::autoscaled::serves_from_zero;
 
 /// A source reports which objects are waiting only after it has applied the others.
 const GRACE: Millis = Millis(5_000);
@@ -66,7 +67,9 @@ pub(super) fn check(
         .flat_map(|it| state.live_tasks_of(it));
     let mut ready =
         tasks.filter(|task| Readiness::for_task(state, *task) == Some(Readiness::Ready));
-    if ready.any(|task| ports_of(workload, task).iter().any(|it| it.name == *port)) {
+    if serves_from_zero(workload)
+        || ready.any(|task| ports_of(workload, task).iter().any(|it| it.name == *port))
+    {
         return check_policy(state, route, workload, port);
     }
     let status = &workload.status;

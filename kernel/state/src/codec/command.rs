@@ -145,6 +145,7 @@ commands! {
     140 SetConfig "setConfig" &[4];
     141 RecordShipping "recordShipping" &[4];
     150 SetVirtualIpRange "setVirtualIpRange" &[3];
+    160 Scale "scale" &[4];
     #[cfg(feature = "next")]
     1000 Note "note" &[5];
 }

@@ -20,6 +20,7 @@
 mod schema;
 
 mod access;
+mod autoscale;
 mod backup;
 mod blob;
 mod columns;

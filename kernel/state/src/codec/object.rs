@@ -66,6 +66,7 @@ form!(Object {
     key, labels as Name, lifecycle, origin, spec, desired, source as Name, revision, generation,
     generation_since, workload, history as NewestFirst, good_generation, quarantine, status,
     changed_by, changed_at, is_removed, by_hand, written, row_changed, rollback since 4,
+    scale since 4,
 });
 form!(Generation {
     number,

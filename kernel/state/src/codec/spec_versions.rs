@@ -3,6 +3,7 @@
 //! A specification is stored as JSON, so codec versions do not cover it. An older member would
 //! ignore such a field or fail to parse the template, and its state would diverge.
 
+use kelson_model::autoscale::AUTOSCALE_SINCE;
 use kelson_model::backup_spec::BACKUPS_SINCE;
 use kelson_model::capability::Capability;
 use kelson_model::cluster::CLUSTER;
@@ -79,6 +80,9 @@ fn check(state: &State, key: &ObjectKey, spec: &Value) -> Result<(), Refusal> {
             }
         }
     }
+    if spec.get("autoscale").is_some() && state.autoscaled_count(key).is_some() {
+        require(state, AUTOSCALE_SINCE, &format!("'autoscale' of {key}"))?;
+    }
     if state.is_shared_volume(key) && spec.get("size").is_some() {
         require(state, SHARED_VOLUMES_SINCE, &format!("'kind' of {key}"))?;
     }
@@ -127,6 +131,10 @@ fn check(state: &State, key: &ObjectKey, spec: &Value) -> Result<(), Refusal> {
     let holds_traffic = |step: &Value| step.get("holdTraffic") == Some(&Value::Bool(true));
     if key.kind == "Service" && steps.is_some_and(|it| it.iter().any(holds_traffic)) {
         require(state, EXTENDED_SINCE, &format!("'holdTraffic' of {key}"))?;
+    }
+    let has_analysis = |step: &Value| step.get("analysis").is_some();
+    if key.kind == "Service" && steps.is_some_and(|it| it.iter().any(has_analysis)) {
+        require(state, 4, &format!("'analysis' of {key}"))?;
     }
     match newer_field(spec, state.template_reader(key)) {
         Some((field, since)) => require(state, since, &format!("'{field}' of {key}")),

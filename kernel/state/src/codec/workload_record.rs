@@ -10,7 +10,9 @@ numbers!(GenerationCause, "cause of a generation" { 0 = Commit, 1 = Edit, 2 = Re
 numbers!(FailureCause, "cause of a failure" {
     0 = Exited, 1 = OutOfMemory, 2 = FailedCheck, 3 = StartFailed, 4 = NodeLost,
 });
-numbers!(EventClass, "class of events" { 0 = Routine, 1 = Change, 2 = Failure, 3 = Node });
+numbers!(EventClass, "class of events" {
+    0 = Routine, 1 = Change, 2 = Failure, 3 = Node, 4 = Scaling,
+});
 
 form!(GenerationInfo {
     revision,

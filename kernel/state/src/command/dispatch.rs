@@ -35,7 +35,7 @@ use crate::command::storage::{
 };
 use crate::command::tasks::{
     enforce_quota, move_tasks, preempt, record_statuses, record_task_messages, restart_workload,
-    stop_task, undo_rollout,
+    scale, stop_task, undo_rollout,
 };
 use crate::context::Context;
 use crate::reply::Reply;
@@ -273,6 +273,9 @@ pub enum Command {
     /// Records the progress or health of a log sink.
     #[serde(skip)]
     RecordShipping(config::RecordShipping),
+    /// Sets the counts of autoscaled workloads.
+    #[serde(skip)]
+    Scale(Scale),
     /// Records a note, to test upgrades.
     #[cfg(feature = "next")]
     #[serde(skip)]
@@ -410,6 +413,7 @@ impl Command {
             Self::SetConfig(command) => config::set(state, context, command),
             Self::RecordShipping(command) => Ok(config::record_shipping(state, context, command)),
             Self::RecordAcme(command) => Ok(record_acme::apply(state, context, command)),
+            Self::Scale(command) => Ok(scale::apply(state, context, command)),
             Self::RecordAlerts(command) => Ok(record_alerts::apply(state, context, command)),
             Self::RecordNotified(command) => Ok(record_notified::apply(state, context, command)),
             Self::DeclareSource(command) => declare_source::apply(state, context, command),

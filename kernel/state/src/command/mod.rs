@@ -66,5 +66,6 @@ pub use self::tasks::enforce_quota::EnforceQuota;
 pub use self::tasks::preempt::Preempt;
 pub use self::tasks::record_statuses::RecordStatuses;
 pub use self::tasks::record_task_messages::RecordTaskMessages;
+pub use self::tasks::scale::{Scale, ScaleChange};
 pub use crate::record::TaskMessageUpdate;
 pub use crate::upgrade::AdvanceUpgrade;

@@ -5,6 +5,7 @@
 
 use std::collections::BTreeSet;
 
+use kelson_model::autoscale::AUTOSCALE_SINCE;
 use kelson_model::id::Index;
 use kelson_model::object::ObjectKey;
 use kelson_model::template_fields::Field;
@@ -143,9 +144,13 @@ pub(crate) fn bind_new_fields(state: &mut State, before: u32) {
     let affected = state.objects.values().filter(|object| {
         let (reader, spec) = (state.template_reader(&object.key), object.spec.value());
         let places = reader.pointers(&spec);
-        places
-            .iter()
-            .any(|place| reader.used(&spec, place).iter().any(is_new))
+        let starts_autoscaling = before < AUTOSCALE_SINCE
+            && state.cluster_version >= AUTOSCALE_SINCE
+            && spec.get("autoscale").is_some();
+        starts_autoscaling
+            || places
+                .iter()
+                .any(|place| reader.used(&spec, place).iter().any(is_new))
     });
     let kinds = affected.map(|object| object.key.kind.clone()).collect();
     bind_objects(state, &kinds);

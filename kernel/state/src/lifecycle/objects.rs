@@ -187,6 +187,7 @@ fn new_object(
         written: None,
         row_changed: Index(0),
         rollback: None,
+        scale: None,
     }
 }
 

@@ -157,7 +157,9 @@ fn unmet(state: &State, users: &[&Object]) -> Resources {
             .collect();
         let volumes = SharedVolumes { namespace, names };
         if !volumes.names.is_empty() {
-            let count = desired_count(state, user).unwrap_or(1);
+            let count = desired_count(state, user)
+                .filter(|_| !user.is_idle())
+                .unwrap_or(1);
             sum = templates(user).fold(sum, |sum, it| sum.plus(&it.resources.times(count)));
             new.extend(volumes.keys());
         }

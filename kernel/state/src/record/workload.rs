@@ -31,16 +31,26 @@ pub enum EventClass {
     Failure,
     /// Agents and their conditions.
     Node,
+    /// The autoscaler's decisions and conditions.
+    Scaling,
 }
 
 impl EventClass {
-    pub(crate) const ALL: [Self; 4] = [Self::Routine, Self::Change, Self::Failure, Self::Node];
+    pub(crate) const ALL: [Self; 5] = [
+        Self::Routine,
+        Self::Change,
+        Self::Failure,
+        Self::Node,
+        Self::Scaling,
+    ];
 
     /// The class of an event that is not the failure of a task.
     pub(crate) fn of(reason: &str) -> Self {
         let starts_with = |all: &[&str]| all.iter().any(|it| reason.starts_with(it));
         if starts_with(&["Task", "Note", "Drift", "ChangedByHand"]) {
             Self::Routine
+        } else if starts_with(&["Scaled", "Scaling"]) {
+            Self::Scaling
         } else if starts_with(&["Agent", "Node", "Losses"]) {
             Self::Node
         } else if starts_with(&["Alert", "Quarantined", "RolledBack", "VolumeMissing"])

@@ -53,6 +53,8 @@ pub(super) struct LookupIndex {
     tokens: OrdMap<Arc<str>, AgentId>,
     /// The object of each workload, which is looked up for every task.
     workloads: OrdMap<WorkloadId, Arc<Object>>,
+    /// Workloads whose count the autoscaler sets.
+    pub(super) autoscaled: OrdSet<WorkloadId>,
     handlers: OrdMap<String, Handlers>,
     terminating: OrdSet<ObjectKey>,
     /// Tasks with open agent drift.
@@ -140,12 +142,18 @@ impl LookupIndex {
     pub(super) fn put_object(&mut self, object: &Arc<Object>) {
         if let Some(workload) = object.workload {
             self.workloads.insert(workload, Arc::clone(object));
+            match (object.scale.is_some(), self.autoscaled.contains(&workload)) {
+                (true, false) => self.autoscaled.insert(workload),
+                (false, true) => self.autoscaled.remove(&workload),
+                (true, true) | (false, false) => None,
+            };
         }
     }
 
     /// Forgets the object of a workload.
     pub(super) fn forget(&mut self, workload: WorkloadId) {
         self.workloads.remove(&workload);
+        self.autoscaled.remove(&workload);
     }
 
     /// The object of a workload.

@@ -12,7 +12,8 @@ use kelson_model::restart::{
 };
 use kelson_model::template::LeaseExpiryPolicy;
 
-use super::{State, desired_count, find_template};
+use super::workloads::max_count;
+use super::{State, find_template};
 use crate::tasks::{Draft, TaskRef};
 
 /// The policy of a template's tasks, and the launch variables that exclude one.
@@ -65,8 +66,7 @@ fn template_policy(state: &State, task: TaskRef<'_>) -> Option<TemplatePolicy> {
     {
         return None;
     }
-    let is_replicated =
-        kind.is_per_agent() || desired_count(state, object).is_some_and(|it| it > 1);
+    let is_replicated = kind.is_per_agent() || max_count(state, object).is_some_and(|it| it > 1);
     // The tasks of a group wait for the kernel together.
     let mut templates = generation.templates.iter().enumerate();
     let must_wait = templates.any(|(index, it)| {

@@ -19,8 +19,9 @@ use kelson_model::object::Health;
 use kelson_model::task::{ExitCause, TaskState, TaskStatus};
 use serde::{Deserialize, Serialize};
 
+use super::State;
 use super::start_holds::{HOLDS_SINCE, parse_task_name};
-use super::{State, desired_count};
+use super::workloads::max_count;
 use crate::object::Object;
 
 const NOTE: &str = "kelson.restored";
@@ -102,7 +103,7 @@ impl State {
         let kind = self.template_reader(&object.key).kind;
         object.workload.is_some()
             && !kind.is_some_and(|it| it.is_per_agent())
-            && desired_count(self, object).is_none_or(|it| it == 1)
+            && max_count(self, object).is_none_or(|it| it == 1)
     }
 
     fn list_unaccounted(&mut self, object: &Object) {
@@ -111,7 +112,7 @@ impl State {
         };
         let mut tasks = OrdMap::new();
         let is_strict = self.unfinished_restore.is_some();
-        let has_count = desired_count(self, object).is_some();
+        let has_count = max_count(self, object).is_some();
         // In a Job, a task that is found says nothing about later runs, retries or indexes.
         if !is_strict || has_count || self.has_roles(object) {
             let is_idle = !is_strict && !has_count && object.status.health == Health::Healthy;
@@ -174,7 +175,7 @@ impl State {
                 && let Some(workload) = object.workload
                 && let Some(tasks) = self.unaccounted.get(&workload)
             {
-                let is_single = desired_count(self, object) == Some(1);
+                let is_single = max_count(self, object) == Some(1);
                 // Without a task in the snapshot, it is unknown how many there are to find.
                 if is_single || !tasks.is_empty() {
                     let rest = tasks

@@ -12,7 +12,8 @@ use kelson_model::object::ObjectKey;
 use kelson_model::task::TaskState;
 use kelson_model::view::Explanation;
 
-use super::{State, desired_count};
+use super::State;
+use super::workloads::max_count;
 use crate::object::Object;
 use crate::record::UnknownTask;
 use crate::tasks::{Draft, TaskRef};
@@ -63,7 +64,7 @@ impl State {
             return None;
         }
         // In other workloads, a task in any slot may be an overlapping run or a second primary.
-        let is_replicated = desired_count(self, object).is_some_and(|it| it > 1);
+        let is_replicated = max_count(self, object).is_some_and(|it| it > 1);
         let is_duplicate = |other: &UnknownTask| {
             other.name.ends_with(&object.key.name)
                 && parse_task_name(other).is_some_and(|(key, slot)| {
@@ -88,7 +89,7 @@ impl State {
     /// Whether the slots of a workload have their own data and are not interchangeable.
     pub(super) fn has_roles(&self, object: &Object) -> bool {
         let generation = object.generation_of(object.generation);
-        desired_count(self, object).is_none()
+        max_count(self, object).is_none()
             && generation.is_some_and(|it| it.templates.iter().any(|it| !it.volumes.is_empty()))
     }
 

@@ -47,7 +47,11 @@ impl State {
             .object
             .as_ref()
             .filter(|_| event.reason != "ObjectRemoved");
-        let workload = key.and_then(|key| self.objects.get(key)?.workload);
+        let object = key.and_then(|key| self.objects.get(key));
+        let workload = object.and_then(|it| it.workload);
+        let class = object.map_or(class, |it| {
+            class_under_autoscaling(it, class, &event.reason)
+        });
         let share = SHARED_EVENTS / self.workloads.len().max(1);
         let limit = workload.map_or(CLUSTER_LOG, |_| {
             share.clamp(MIN_WORKLOAD_LOG, MAX_WORKLOAD_LOG)
@@ -125,6 +129,24 @@ impl State {
                 .event_logs
                 .remove(&EventLogId { workload, class });
         }
+    }
+}
+
+/// Leaves the routine log of an autoscaled workload to the events that scaling causes, which would
+/// evict its notes and edits. Schedulers other than that of Services report scaling as a rollout.
+fn class_under_autoscaling(object: &Object, class: EventClass, reason: &str) -> EventClass {
+    let Some(scale) = &object.scale else {
+        return class;
+    };
+    let is_scaling = matches!(reason, "RolloutProgressing" | "RolloutComplete")
+        && object.key.kind != "Service"
+        && scale.since > object.generation_since;
+    if is_scaling {
+        EventClass::Routine
+    } else if class == EventClass::Routine && !reason.starts_with("Task") {
+        EventClass::Change
+    } else {
+        class
     }
 }
 

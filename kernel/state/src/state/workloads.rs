@@ -13,10 +13,19 @@ use crate::tasks::TaskRef;
 
 /// The desired number of tasks, if the object's kind defines one.
 pub fn desired_count(state: &State, object: &Object) -> Option<u64> {
+    if let Some(scale) = &object.scale {
+        return Some(scale.count.into());
+    }
     let framework = state.framework_for(&object.key.kind, &object.key.namespace)?;
     let (_, kind) = framework.kind(&object.key.kind)?;
     let count = object.spec.pointer(kind.count.as_ref()?)?;
     count.as_u64()
+}
+
+/// The most instances that its specification allows. Only a workload with 1 is a singleton.
+pub(super) fn max_count(state: &State, object: &Object) -> Option<u64> {
+    let max = object.scale.as_ref().map(|it| it.policy.max.into());
+    max.or_else(|| desired_count(state, object))
 }
 
 /// Whether only tasks of an object's first template count as instances.

@@ -85,13 +85,22 @@ impl State {
             self.records.workloads.insert(workload, object.key.clone());
         }
         let known = self.objects.get(&object.key);
+        let seen = |it: &Object| {
+            (
+                row_of(it, 0),
+                it.scale
+                    .as_ref()
+                    .map(|scale| (scale.count, it.rollback.is_some())),
+            )
+        };
         let is_seen = object.row_changed != Index(0)
-            && known.is_some_and(|known| row_of(known, 0) == row_of(&object, 0));
-        if !is_seen {
-            object.row_changed = at;
-        }
+            && known.is_some_and(|known| seen(known) == seen(&object));
         let is_order_new =
             known.is_some_and(|known| known.lifecycle.drift != object.lifecycle.drift);
+        if !is_seen {
+            object.row_changed = at;
+            self.settle_scale(&mut object);
+        }
         let workload = object.workload.filter(|_| is_order_new);
         let key = object.key.clone();
         self.priority_index.put(&object);

@@ -9,6 +9,7 @@ mod builtin;
 mod diagnostics;
 mod document;
 mod drift_patch;
+mod field_edits;
 mod loading;
 mod overlay;
 mod pointer;
@@ -41,6 +42,7 @@ pub use diagnostics::route_backends::missing_backends;
 pub use diagnostics::suggestions::{Suggestion, nearest};
 pub use diagnostics::warnings::{commit_warnings, object_warnings};
 pub use drift_patch::manifest_patch;
+pub use field_edits::FieldEdits;
 pub use loading::commit::{
     Checker, LoadedCommit, LoadedObject, ManifestFile, ParseCache, UnreadableFile, diagnostic_at,
     load,

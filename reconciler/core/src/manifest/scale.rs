@@ -1,5 +1,7 @@
 //! Edits that change a count in a manifest and leave its comments and layout alone.
 
+use std::fmt::Display;
+
 use super::loading::commit::LoadedObject;
 use super::overlay::amended_text;
 use super::yaml::lines::Lines;
@@ -56,15 +58,20 @@ pub fn scaled(object: &LoadedObject, text: &str, pointer: &str, count: u32) -> V
         .collect()
 }
 
-fn replace(value: &Node, lines: &Lines<'_>, count: u32) -> Option<String> {
+pub(super) fn replace(value: &Node, lines: &Lines<'_>, new: impl Display) -> Option<String> {
     let range = value.alias_range.unwrap_or(value.range());
     let before = lines.text().get(..lines.byte(range.start)?)?;
     let after = lines.text().get(lines.byte(range.end)?..)?;
-    Some(format!("{before}{count}{after}"))
+    Some(format!("{before}{new}{after}"))
 }
 
 /// Adds the field before the first one that its parent spells out.
-fn insert(document: &Node, lines: &Lines<'_>, pointer: &str, count: u32) -> Option<String> {
+pub(super) fn insert(
+    document: &Node,
+    lines: &Lines<'_>,
+    pointer: &str,
+    value: impl Display,
+) -> Option<String> {
     let (parent, key) = pointer.rsplit_once('/')?;
     let parent = document.at(parent)?;
     let keys = parent.as_mapping()?.iter().map(|it| it.key_range.start);
@@ -80,7 +87,7 @@ fn insert(document: &Node, lines: &Lines<'_>, pointer: &str, count: u32) -> Opti
     let (before, after) = text.split_at_checked(lines.byte(first)?)?;
     let quote = if after.starts_with('"') { "\"" } else { "" };
     Some(format!(
-        "{before}{quote}{key}{quote}: {count}{separator}{after}"
+        "{before}{quote}{key}{quote}: {value}{separator}{after}"
     ))
 }
 

@@ -9,6 +9,7 @@
 //! guard or rewritten history holds the revision. Held steps appear in the plan and are marked, and
 //! every differing object that is skipped has a report line.
 
+mod autoscale_warnings;
 mod comparison;
 mod gates;
 mod holds;
@@ -22,6 +23,7 @@ mod set_digest;
 mod transfer;
 mod volumes;
 
+pub use autoscale_warnings::autoscale_warnings;
 pub use comparison::Comparison;
 pub use gates::apply_gates;
 pub use make::plan;

@@ -12,6 +12,7 @@ public final class Framework implements Instance {
     final List<Kind> kinds = new ArrayList<>();
     Function<Fields, ?> configReader;
     private final List<String> restarting = new ArrayList<>();
+    private final List<String> autoscaling = new ArrayList<>();
     private final Seat seat = new Seat(this);
     private final String name;
     private final String version;
@@ -35,6 +36,20 @@ public final class Framework implements Instance {
             return this;
         }
         throw new IllegalArgumentException("add the kind " + kind + " before restartsInPlace");
+    }
+
+    /** Lets manifests of a kind have {@code autoscale}, which then sets its {@code count}. */
+    public Framework autoscales(String kind) {
+        for (Kind known : kinds) {
+            if (!known.name().equals(kind)) continue;
+            autoscaling.add(kind);
+            return this;
+        }
+        throw new IllegalArgumentException("add the kind " + kind + " before autoscales");
+    }
+
+    boolean hasAutoscaling() {
+        return !autoscaling.isEmpty();
     }
 
     /** Declares the Framework's {@code spec.config}, which {@link Work#config} returns. */
@@ -69,6 +84,7 @@ public final class Framework implements Instance {
             schema.putAll(Json.object(
                 "$ref", "urn:kelson:template", "title", kind.name(), "description", kind.doc()));
             if (restarting.contains(kind.name())) schema.put("x-kelson-restart-in-place", true);
+            if (autoscaling.contains(kind.name())) schema.put("x-kelson-autoscale", true);
             var entry =
                 Json.object("kind", kind.name(), "schema", schema, "templates", List.of(""));
             if (Json.get(schema, "properties", "count") != null) entry.put("count", "/count");

@@ -164,7 +164,8 @@ public final class Work {
     }
 
     void update(int newKind, long newGeneration, long newTemplateId, boolean isGone) {
-        if (newGeneration != generation) spec = null;
+        // An autoscaled count changes within a generation.
+        if (newGeneration != generation || seat.framework.hasAutoscaling()) spec = null;
         kind = newKind;
         generation = newGeneration;
         templateId = newTemplateId;

@@ -32,6 +32,7 @@ struct Config {
 
 impl Spec for Flock {
     const COUNT: Option<&str> = Some("birds");
+    const AUTOSCALES: bool = true;
 
     fn tend(&self, work: &mut Work<'_, '_>) -> Result<(), String> {
         let config: Config = from_value(work.turn.read.config()).unwrap_or_default();

@@ -877,6 +877,23 @@ export interface paths {
         patch?: never;
         trace?: never;
     };
+    "/v1/metrics/recommendations": {
+        parameters: {
+            query?: never;
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        /** Recommend resource requests */
+        get: operations["get_metrics_recommendations"];
+        put?: never;
+        post?: never;
+        delete?: never;
+        options?: never;
+        head?: never;
+        patch?: never;
+        trace?: never;
+    };
     "/v1/namespaces": {
         parameters: {
             query?: never;
@@ -1753,6 +1770,17 @@ export interface components {
             certifies: components["schemas"]["Digest"];
             since: components["schemas"]["Index"];
         };
+        AutoscaleStatus: {
+            condition: components["schemas"]["ScaleCondition"] | null;
+            /** Format: uint32 */
+            count: number;
+            lastDecision: components["schemas"]["ScaleDecision"] | null;
+            /** Format: uint32 */
+            max: number;
+            /** Format: uint32 */
+            min: number;
+            since: string;
+        };
         Backup: {
             cluster: string;
             id: string;
@@ -1932,7 +1960,7 @@ export interface components {
             changed: boolean;
         };
         /** @enum {string} */
-        ConfigKind: "receiver" | "git" | "webhook" | "registry" | "log-sink";
+        ConfigKind: "receiver" | "git" | "webhook" | "registry" | "log-sink" | "prometheus";
         ConfigReport: {
             items: components["schemas"]["ConfigView"][];
             sinks: components["schemas"]["SinkStatus"][];
@@ -2756,6 +2784,7 @@ export interface components {
             kind: string;
         };
         ObjectStatus: {
+            autoscale?: components["schemas"]["AutoscaleStatus"] | null;
             /** Format: uint64 */
             generation: number;
             health: components["schemas"]["Health"];
@@ -3114,6 +3143,23 @@ export interface components {
             loops: components["schemas"]["LoopReport"][];
             ready: boolean;
         };
+        Recommendation: {
+            /** Format: uint64 */
+            historySeconds: number;
+            memoryBytes: components["schemas"]["RequestAdvice"];
+            milliCpus: components["schemas"]["RequestAdvice"];
+            name: string | null;
+            notes: string[];
+            path: string;
+            /** Format: uint64 */
+            samples: number;
+            source: string | null;
+            workload: components["schemas"]["ObjectKey"];
+        };
+        Recommendations: {
+            items: components["schemas"]["Recommendation"][];
+            missing: components["schemas"]["MissingNode"][];
+        };
         RecordFate: {
             health: components["schemas"]["Health"];
             message: string;
@@ -3267,6 +3313,14 @@ export interface components {
             declareSource: components["schemas"]["DeclareSource"];
         } | {
             removeObject: components["schemas"]["RemoveObject"];
+        };
+        RequestAdvice: {
+            /** Format: uint64 */
+            observed: number;
+            /** Format: uint64 */
+            recommended: number | null;
+            /** Format: uint64 */
+            requested: number;
         };
         /** @enum {string} */
         RequestOutcome: "ok" | "client_error" | "canceled" | "server_error" | "unavailable" | "backend_failed" | "timeout" | "broken";
@@ -3432,6 +3486,33 @@ export interface components {
         };
         /** @enum {string} */
         RolloutState: "progressing" | "complete" | "rolledBack" | "paused";
+        ScaleCondition: {
+            message: string;
+            reason: string;
+        };
+        ScaleDecision: {
+            /** Format: uint32 */
+            from: number;
+            inputs: components["schemas"]["ScaleInput"][];
+            /** Format: uint32 */
+            ready: number;
+            reason: components["schemas"]["ScaleReason"];
+            /** Format: uint32 */
+            to: number;
+        };
+        ScaleInput: {
+            metric: components["schemas"]["ScaleMetric"];
+            /** Format: uint64 */
+            target: number;
+            /** Format: uint64 */
+            value: number;
+            /** Format: uint32 */
+            wanted: number;
+        };
+        /** @enum {string} */
+        ScaleMetric: "cpu" | "concurrency" | "requestsPerSecond" | "query";
+        /** @enum {string} */
+        ScaleReason: "load" | "burst" | "activation" | "idle" | "bounds";
         SearchResult: {
             id: string;
             name: string;
@@ -3982,9 +4063,11 @@ export interface components {
         /** Format: uint64 */
         WallTime: number;
         WhyReport: {
+            autoscale?: components["schemas"]["AutoscaleStatus"] | null;
             isReachable?: boolean | null;
             lines: components["schemas"]["Explanation"][];
             object: components["schemas"]["ObjectKey"];
+            scaleInputs?: components["schemas"]["ScaleInput"][];
         };
         WorkloadLoss: {
             down: boolean;
@@ -5935,6 +6018,45 @@ export interface operations {
                 };
                 content: {
                     "application/json": components["schemas"]["MetricsHistory"];
+                };
+            };
+            /** @description Error */
+            default: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["ErrorReport"];
+                };
+            };
+        };
+    };
+    get_metrics_recommendations: {
+        parameters: {
+            query?: {
+                kind?: string;
+                namespace?: string;
+                name?: string;
+                agent?: string;
+                since?: string;
+                until?: string;
+                stale?: boolean;
+                min_index?: number;
+                min_history?: string;
+            };
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        requestBody?: never;
+        responses: {
+            /** @description Success */
+            200: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["Recommendations"];
                 };
             };
             /** @description Error */

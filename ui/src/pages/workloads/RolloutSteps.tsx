@@ -8,10 +8,15 @@ interface StepSpec {
   share: number | string;
   soak?: string | null;
   gates?: string[];
+  analysis?: object;
 }
 
-function condition({ soak, gates = [] }: StepSpec): string {
-  const parts = [gates.length > 0 && `Gates: ${gates.join(", ")}`, soak && `Soak for ${soak}`];
+function condition({ soak, gates = [], analysis }: StepSpec): string {
+  const parts = [
+    gates.length > 0 && `Gates: ${gates.join(", ")}`,
+    analysis && "Canary analysis",
+    soak && `Soak for ${soak}`,
+  ];
   return parts.filter(Boolean).join(" · ") || "Manual promotion";
 }
 

@@ -58,6 +58,7 @@ function CurrentTasks({ object, status }: { object: ObjectKey; status: Schemas["
 
 export function Summary({ object, view, hasTasks }: Props) {
   const { status, quarantine } = view;
+  const { autoscale } = status;
   const { run } = view.spec as { run?: Record<string, unknown> };
   // A failed run is reported as a paused rollout, which nobody can resume.
   const isJob = object.kind === "Job" || object.kind === "CronJob";
@@ -96,6 +97,7 @@ export function Summary({ object, view, hasTasks }: Props) {
           <Facts
             items={[
               ["Tasks", hasTasks && <TaskCounts status={status} />],
+              ["Autoscaling", autoscale && `${autoscale.min} to ${autoscale.max} tasks`],
               [
                 "Restarts",
                 hasTasks && (

@@ -40,7 +40,7 @@ pub struct RecordShipping {
 fn max_entries(kind: ConfigKind) -> usize {
     match kind {
         ConfigKind::LogSink => 16,
-        ConfigKind::Registry => 32,
+        ConfigKind::Registry | ConfigKind::Prometheus => 32,
         ConfigKind::Receiver | ConfigKind::Git | ConfigKind::Webhook => 256,
     }
 }

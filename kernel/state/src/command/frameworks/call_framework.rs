@@ -37,6 +37,12 @@ pub struct CallFramework {
     pub arguments: String,
 }
 
+impl CallFramework {
+    /// The verb with which the leader reports on a canary analysis, and the state key that asks
+    /// for one.
+    pub const ANALYSIS: &str = "kelson.analysis";
+}
+
 impl From<request::CallFramework> for CallFramework {
     fn from(asked: request::CallFramework) -> Self {
         Self {

@@ -109,6 +109,7 @@ pub(crate) fn apply(
             "nothing was changed",
         ));
     }
+    state.check_scale_edit(&object, &spec)?;
     state.check_blobs(&command.object, &spec)?;
     state.check_declared(&command.object, &spec)?;
     let (accepted, changed) = (object.spec.clone(), changed_path(&before, command));

@@ -6,5 +6,6 @@ pub(super) mod preempt;
 pub(super) mod record_statuses;
 pub(super) mod record_task_messages;
 pub(super) mod restart_workload;
+pub(super) mod scale;
 pub(super) mod stop_task;
 pub(super) mod undo_rollout;

@@ -26,6 +26,7 @@ pub(crate) fn commands() -> impl Iterator<Item = Command> {
         crate::tasks::workload_record::undo("web", 2, 1),
         config::set("log-sink/logs", None),
         config::report(7),
+        crate::tasks::scale::scale(kelson_model::id::WorkloadId(1), 3, 2),
     ])
 }
 

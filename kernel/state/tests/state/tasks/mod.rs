@@ -2,6 +2,7 @@
 
 mod record_statuses;
 mod restart_workload;
+pub(crate) mod scale;
 mod security;
 mod stop_task;
 pub(crate) mod workload_record;

@@ -31,6 +31,9 @@ pub(crate) fn field_equivalent(word: &str) -> Option<Equivalent> {
     }
     Some(match word.as_str() {
         "replicas" | "count" | "scale" | "instance" => Renamed("instances"),
+        "autoscaling" | "hpa" => Restructured("autoscale", "{min: 1, max: 10, cpu: 70%}"),
+        "minreplicas" | "minreplicacount" | "minscale" => Renamed("autoscale.min"),
+        "maxreplicas" | "maxreplicacount" | "maxscale" => Renamed("autoscale.max"),
         "environment" | "variables" => Renamed("run.env"),
         "envfrom" | "envfile" => Unsupported(
             "environment files are not supported: set each variable in spec.run.env, or add a \

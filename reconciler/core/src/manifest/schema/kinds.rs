@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use kelson_model::autoscale;
 use kelson_model::backup_spec::BACKUP_STORE;
 use kelson_model::cluster::CLUSTER;
 use kelson_model::declared::{ENVIRONMENT, POLICY, SOURCE};
@@ -12,6 +13,7 @@ use kelson_model::namespace::NAMESPACE;
 use kelson_model::object::Namespace;
 use kelson_model::pool::AGENT_POOL;
 use kelson_model::route::ROUTE;
+use kelson_model::spec::Spec;
 use kelson_model::template_reader::TemplateReader;
 use kelson_model::volume::VOLUME;
 use serde_json::Value;
@@ -247,6 +249,14 @@ impl Kinds {
     /// The JSON pointer to the number of tasks in a kind's specification, if it has one.
     pub fn count_pointer(&self, kind: &str) -> Option<&str> {
         self.get(kind)?.described.as_ref()?.count.as_deref()
+    }
+
+    /// Whether the autoscaler sets the count of a workload with this specification.
+    pub fn is_autoscaled(&self, kind: &str, spec: &Spec) -> bool {
+        let count = self
+            .get(kind)
+            .and_then(|it| it.described.as_ref()?.autoscaled_count());
+        count.is_some() && spec.pointer(autoscale::POINTER).is_some()
     }
 
     /// Whether a kind is the built-in Volume.

@@ -1,5 +1,6 @@
 //! Validates a document against its kind's JSON Schema, and normalizes it.
 
+mod autoscale;
 pub(crate) mod editor;
 pub(crate) mod envelope;
 pub(crate) mod kind_constraints;

@@ -87,6 +87,7 @@ impl Schema {
             ));
         }
         super::template::inline_template(&mut json)?;
+        super::autoscale::add_field(&mut json);
         Ok(Self {
             json,
             validator: OnceLock::new(),

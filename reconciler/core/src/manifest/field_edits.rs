@@ -1,0 +1,147 @@
+//! Sets string fields of several objects in one file, and keeps its comments and layout.
+
+use serde_json::{Value, json};
+
+use super::drift_patch::unified_diff;
+use super::loading::commit::LoadedObject;
+use super::overlay::amended_text;
+use super::scale::{insert, replace};
+use super::schema::normalize::from_node;
+use super::yaml::lines::Lines;
+use super::yaml::parse::read;
+
+/// The edits to a manifest or an overlay.
+#[derive(Debug)]
+pub struct FieldEdits {
+    original: String,
+    /// Without a byte order mark.
+    edited: String,
+}
+
+impl FieldEdits {
+    /// Starts from the content from which the objects were loaded.
+    pub fn new(original: String) -> Self {
+        let edited = original.trim_start_matches('\u{feff}').to_owned();
+        Self { original, edited }
+    }
+
+    /// Sets all values of one object at their JSON pointers. Returns false and changes nothing if
+    /// that would affect another field, for example through a YAML anchor.
+    pub fn set(&mut self, object: &LoadedObject, values: &[(String, String)]) -> bool {
+        let edited = match object.overlay() {
+            Some(_) => self.in_overlay(object, values),
+            None => self.in_manifest(object, values),
+        };
+        let Some(edited) = edited else { return false };
+        self.edited = edited;
+        true
+    }
+
+    /// The edits in the format of `git apply`; empty if there are none.
+    pub fn patch(&self, file: &str) -> String {
+        let mark = self.original.strip_suffix(self.body()).unwrap_or_default();
+        unified_diff(file, &self.original, &format!("{mark}{}", self.edited))
+    }
+
+    fn body(&self) -> &str {
+        self.original.trim_start_matches('\u{feff}')
+    }
+
+    fn in_overlay(&self, object: &LoadedObject, values: &[(String, String)]) -> Option<String> {
+        let mut document = object.document();
+        for (pointer, value) in values {
+            *document.pointer_mut(pointer)? = json!(value);
+        }
+        let pointers = Vec::from_iter(values.iter().map(|it| it.0.as_str()));
+        amended_text(
+            object,
+            &self.edited,
+            document.get_mut("spec")?.take(),
+            &pointers,
+        )
+    }
+
+    fn in_manifest(&self, object: &LoadedObject, values: &[(String, String)]) -> Option<String> {
+        let (documents, line) = (read(self.body()).documents, object.desired.origin.line);
+        let index = documents.iter().rposition(|it| it.position.line <= line)?;
+        values
+            .iter()
+            .try_fold(self.edited.clone(), |text, (pointer, value)| {
+                set_field(&text, index, pointer, value)
+            })
+    }
+}
+
+/// Sets a field of one document, adding it and its parent if needed, and verifies the result.
+fn set_field(text: &str, index: usize, pointer: &str, value: &str) -> Option<String> {
+    let (documents, lines) = (read(text).documents, Lines::new(text));
+    let document = documents.get(index)?;
+    let (parent, key) = pointer.rsplit_once('/')?;
+    // The file may be JSON.
+    let is_json = text.get(lines.byte(document.position)?..)?.starts_with('{');
+    let spell = |word: &str| match is_json {
+        true => json!(word).to_string(),
+        false => word.to_owned(),
+    };
+    let (scalar, mapping) = (
+        spell(value),
+        format!("{{{}: {}}}", spell(key), spell(value)),
+    );
+    let edited = match (document.at(pointer), document.at(parent)) {
+        (Some(old), _) => replace(old, &lines, &scalar),
+        (None, Some(old)) if old.as_mapping()?.is_empty() => replace(old, &lines, &mapping),
+        (None, Some(_)) => insert(document, &lines, pointer, &scalar),
+        (None, None) => insert(document, &lines, parent, &mapping),
+    }?;
+    let mut expected = values_of(text);
+    let (grandparent, name) = parent.rsplit_once('/')?;
+    let outer = expected
+        .get_mut(index)?
+        .pointer_mut(grandparent)?
+        .as_object_mut()?;
+    let inner = outer
+        .entry(name)
+        .or_insert_with(|| json!({}))
+        .as_object_mut()?;
+    inner.insert(
+        key.to_owned(),
+        values_of(&mapping).first()?.get(key)?.clone(),
+    );
+    (values_of(&edited) == expected).then_some(edited)
+}
+
+fn values_of(text: &str) -> Vec<Value> {
+    let documents = read(text).documents.into_iter();
+    Vec::from_iter(documents.map(|it| from_node(&Value::Bool(true), &it, "").value))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_field_is_replaced_or_added_unless_an_anchor_shares_it() {
+        for (before, after) in [
+            (
+                "s:\n  r: {m: 1Gi} # why\n",
+                Some("s:\n  r: {m: 32Mi} # why\n"),
+            ),
+            (
+                "s:\n  r:\n    c: 1\n",
+                Some("s:\n  r:\n    m: 32Mi\n    c: 1\n"),
+            ),
+            (
+                "s:\r\n  x: 1\r\n",
+                Some("s:\r\n  r: {m: 32Mi}\r\n  x: 1\r\n"),
+            ),
+            ("s: {r: {}}", Some("s: {r: {m: 32Mi}}")),
+            (
+                r#"{"s": {"x": 1}}"#,
+                Some(r#"{"s": {"r": {"m": "32Mi"}, "x": 1}}"#),
+            ),
+            ("s:\n  r: &shared {m: 1Gi}\n  other: *shared\n", None),
+        ] {
+            assert_eq!(set_field(before, 0, "/s/r/m", "32Mi").as_deref(), after);
+        }
+    }
+}
