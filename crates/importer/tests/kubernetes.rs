@@ -364,3 +364,70 @@ fn a_disruption_budget_caps_the_unavailable_tasks() {
         assert_shows(&from_stdin(input), &[expected], &["Unconverted"]);
     }
 }
+
+fn autoscaled(container: &str, spec: &str) -> Conversion {
+    let spec = format!(
+        "spec: {{scaleTargetRef: {{apiVersion: apps/v1, kind: Deployment, name: web}}, maxReplicas: 8, {spec}}}"
+    );
+    from_stdin(
+        workload("Deployment", "web", ["", "", container])
+            + &object("HorizontalPodAutoscaler", "web", &spec),
+    )
+}
+
+const CPU_REQUEST: &str = "resources: {requests: {cpu: 500m}}";
+
+#[test]
+fn the_cpu_target_of_each_autoscaler_version_is_converted() {
+    for spec in [
+        "targetCPUUtilizationPercentage: 60",
+        "metrics: [{type: Resource, resource: {name: cpu, targetAverageUtilization: 60}}]",
+        "metrics: [{resource: {name: cpu, target: {type: Utilization, averageUtilization: 60}}}]",
+        "metrics: [{containerResource: {name: cpu, container: a, target: {averageValue: 300m}}}]",
+    ] {
+        assert_shows(
+            &autoscaled(CPU_REQUEST, spec),
+            &["min: 1", "max: 8", "60%", "scaleDownAfter: 5m"],
+            &["Unconverted", "Action"],
+        );
+    }
+    let spec = "minReplicas: 2, behavior: {scaleDown: {stabilizationWindowSeconds: 30, policies: [{type: Pods}]}}";
+    assert_shows(
+        &autoscaled(CPU_REQUEST, spec),
+        &[
+            "min: 2",
+            "80%",
+            "scaleDownAfter: 30s",
+            "behavior.scaleDown.policies]",
+        ],
+        &[],
+    );
+}
+
+#[test]
+fn an_autoscaler_that_cannot_be_converted_leaves_a_fixed_count() {
+    for (container, spec, reason) in [
+        ("", "", "no CPU request"),
+        (
+            CPU_REQUEST,
+            "minReplicas: 9",
+            "out of range; check that `instances: 9`",
+        ),
+        (
+            CPU_REQUEST,
+            "metrics: [{resource: {name: memory}}]",
+            "does not scale on this metric",
+        ),
+        (
+            CPU_REQUEST,
+            "behavior: {scaleDown: {selectPolicy: Disabled}}",
+            "one direction",
+        ),
+    ] {
+        assert_shows(
+            &autoscaled(container, spec),
+            &["is not autoscaled", reason],
+            &["autoscale:"],
+        );
+    }
+}

@@ -5,6 +5,7 @@
 
 use kelson_model::template::Publish;
 
+use super::autoscalers::is_replicated;
 use super::services::Backend;
 use crate::text;
 use crate::workload::{Application, Route, Workload};
@@ -91,7 +92,7 @@ pub(super) fn publish(backend: &Backend<'_>, workload: &mut Workload, app: &mut 
                 ];
                 !text.ends_with("=false") && parts.iter().any(|it| text.contains(it))
             });
-    let is_alone = workload.instances.unwrap_or(1) <= 1
+    let is_alone = !is_replicated(workload)
         || workload
             .constraints
             .iter()

@@ -1,6 +1,7 @@
 //! Kubernetes.
 
 mod annotations;
+mod autoscalers;
 mod budgets;
 mod container;
 mod exposure;

@@ -131,6 +131,7 @@ impl Objects {
                 "PersistentVolumeClaim",
                 "NetworkPolicy",
                 "PodDisruptionBudget",
+                "HorizontalPodAutoscaler",
             ];
             let why = if converted.contains(&kind.as_str()) && !object.is_custom() {
                 "no imported workload uses it"

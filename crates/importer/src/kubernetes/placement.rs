@@ -1,5 +1,6 @@
 //! Node selectors, affinities and spread constraints.
 
+use super::autoscalers::is_replicated;
 use super::selector;
 use super::workloads::Converted;
 use crate::text;
@@ -185,7 +186,7 @@ pub(super) fn convert(all: &mut [Converted<'_>], app: &mut Application) {
                 .iter()
                 .any(|key| it.field(key) != Yaml::Absent)
         });
-        if is_shared && (workload.kind == "Daemon" || (is_apart && workload.instances > Some(1))) {
+        if is_shared && (workload.kind == "Daemon" || (is_apart && is_replicated(workload))) {
             app.action(&object.node, &format!("{} must run on several nodes, but a Volume is on one; mount a network file system with hostPath", workload.name));
         }
         workload.constraints = constraints;

@@ -5,7 +5,8 @@ use std::collections::BTreeSet;
 use super::container::Pod;
 use super::objects::{Object, Objects, WORKLOADS, accept_metadata};
 use super::{
-    budgets, placement, policy, probes, security, selector, services, storage, unsupported,
+    autoscalers, budgets, placement, policy, probes, security, selector, services, storage,
+    unsupported,
 };
 use crate::text::{self, duration};
 use crate::tree::Node;
@@ -127,30 +128,6 @@ fn stateful_set(spec: &Node, workload: &mut Workload, app: &mut Application) {
         .accept_defaults(&[("whenDeleted", "Retain"), ("whenScaled", "Retain")]);
 }
 
-fn instances(object: &Object, objects: &Objects, app: &mut Application) -> Option<u64> {
-    let replicas = object.node.get("spec.replicas").integer();
-    let scaler = objects.of_kind("HorizontalPodAutoscaler").find(|it| {
-        let target = it.node.get("spec.scaleTargetRef");
-        it.namespace == object.namespace
-            && target.get("kind").is(&[&object.kind])
-            && target.get("name").is(&[&object.name])
-    });
-    let Some(scaler) = scaler.filter(|_| replicas != Some(0)) else {
-        return replicas;
-    };
-    let count = replicas
-        .max(scaler.node.get("spec.minReplicas").integer())
-        .unwrap_or(1);
-    app.action(
-        &scaler.node,
-        &format!(
-            "{} is not autoscaled; check that `instances: {count}` is enough",
-            object.name
-        ),
-    );
-    Some(count)
-}
-
 /// Converts the containers. `running` starts with the main one.
 fn tasks(
     pod: &Pod<'_>,
@@ -262,7 +239,7 @@ fn workload(
         }
     }
     if kind == "Service" {
-        workload.instances = instances(object, objects, app);
+        autoscalers::apply(object, objects, &mut workload, app);
         budgets::apply(object, objects, &mut workload, app);
     }
     pod.get("restartPolicy").is(if kind.ends_with("Job") {
