@@ -3,7 +3,9 @@
 use anyhow::Result;
 
 use super::stage::Stage;
-use super::{container_act, drift_acts, fail_over, job_acts, release_acts, two_tier_act};
+use super::{
+    autoscale_act, container_act, drift_acts, fail_over, job_acts, release_acts, two_tier_act,
+};
 
 /// One thing to be seen.
 pub(crate) struct Act {
@@ -71,6 +73,12 @@ pub(crate) const ACTS: &[Act] = &[
         name: "container",
         title: "an image runs as a container, and a command runs inside it",
         play: container_act::container,
+        is_played: true,
+    },
+    Act {
+        name: "autoscale",
+        title: "a service scales from zero to twenty containers and back without a failed request",
+        play: autoscale_act::autoscale,
         is_played: true,
     },
     Act {

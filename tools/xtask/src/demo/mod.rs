@@ -6,6 +6,7 @@
 //! next: `acts` (the table), `stage` (what an act can do).
 
 mod acts;
+mod autoscale_act;
 mod container_act;
 mod drift_acts;
 mod fail_over;

@@ -1,8 +1,6 @@
 //! The act that serves a web tier and its database at one URL.
 
-use std::net::SocketAddr;
-
-use anyhow::{Context, Result, ensure};
+use anyhow::{Result, ensure};
 use kelson_testkit::containers::Registry;
 use kelson_testkit::{Look, traffic, two_tier};
 
@@ -14,8 +12,7 @@ pub(crate) fn two_tier(stage: &mut Stage) -> Result<()> {
     let Some(_registry) = unless_unavailable(prepare(stage))? else {
         return Ok(());
     };
-    let ingress = stage.dev.ready().get("ingress").and_then(|it| it.as_str());
-    let ingress: SocketAddr = ingress.context("dev has no ingress")?.parse()?;
+    let ingress = stage.dev.ingress()?;
     stage.settle(&stage.commit("add a web tier, PostgreSQL and a Route")?)?;
     stage.wait_for("the site answers", |_| {
         Ok(traffic::page(ingress).map_or_else(|it| Look::NotYet(it.to_string()), Look::Found))
