@@ -76,6 +76,11 @@ impl Watch {
         }
     }
 
+    /// The batches that have already arrived.
+    pub(crate) fn pending(&self) -> impl Iterator<Item = Result<Batch>> {
+        self.batches.try_iter()
+    }
+
     /// Takes in batches until none has come for a while; says what the last index was, if any came.
     ///
     /// # Errors

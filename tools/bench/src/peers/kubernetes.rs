@@ -13,7 +13,7 @@ use serde_json::{Value, json};
 
 use super::daemon::{DEADLINE, Daemon, Directory, post};
 
-const SERVER: &str = "https://127.0.0.1:6443";
+pub(super) const SERVER: &str = "https://127.0.0.1:6443";
 /// Concurrent clients that create objects before the clock starts.
 const CLIENTS: usize = 16;
 
@@ -41,7 +41,7 @@ const API_SERVER: &[&str] = &[
     "--service-account-key-file=server.crt",
     "--service-account-signing-key-file=server.key",
     "--authorization-mode=AlwaysAllow",
-    // Both depend on kube-controller-manager, which does not run.
+    // Both depend on controllers that do not run.
     "--disable-admission-plugins=ServiceAccount,TaintNodesByCondition",
     "--enable-priority-and-fairness=false",
     "--max-requests-inflight=0",
@@ -56,6 +56,34 @@ const SCHEDULER: &[&str] = &[
     "--kube-api-burst=100000",
 ];
 
+/// etcd and the API server.
+pub(super) struct ControlPlane {
+    pub(super) client: Client,
+    server: Daemon,
+    _etcd: Daemon,
+    /// Last, so that it is dropped after the daemons.
+    pub(super) directory: Directory,
+}
+
+impl ControlPlane {
+    pub(super) fn start(binaries: &Path, scratch: &Path) -> Result<Self> {
+        let directory = Directory::new(scratch)?;
+        let client = write_credentials(directory.path())?;
+        let etcd = Daemon::start(binaries, "etcd", ETCD, &directory)?;
+        etcd.wait_until_ready(&Client::default(), "http://127.0.0.1:2379/health", |_| true)?;
+        let server = Daemon::start(binaries, "kube-apiserver", API_SERVER, &directory)?;
+        let namespace = format!("{SERVER}/api/v1/namespaces/default");
+        server.wait_until_ready(&client, &format!("{SERVER}/readyz"), |_| true)?;
+        server.wait_until_ready(&client, &namespace, |_| true)?;
+        Ok(Self {
+            client,
+            server,
+            _etcd: etcd,
+            directory,
+        })
+    }
+}
+
 /// Returns the time from the first to the last pod binding on a new control plane.
 ///
 /// The scheduler starts after all objects exist, so their creation does not compete with it.
@@ -65,22 +93,20 @@ pub(crate) fn first_to_last_binding(
     nodes: usize,
     pods: usize,
 ) -> Result<Duration> {
-    let directory = Directory::new(scratch)?;
-    let client = write_credentials(directory.path())?;
-    let etcd = Daemon::start(binaries, "etcd", ETCD, &directory)?;
-    etcd.wait_until_ready(&Client::default(), "http://127.0.0.1:2379/health", |_| true)?;
-    let server = Daemon::start(binaries, "kube-apiserver", API_SERVER, &directory)?;
+    let ControlPlane {
+        client,
+        server,
+        directory,
+        ..
+    } = &ControlPlane::start(binaries, scratch)?;
     let namespace = format!("{SERVER}/api/v1/namespaces/default");
-    server.wait_until_ready(&client, &format!("{SERVER}/readyz"), |_| true)?;
-    server.wait_until_ready(&client, &namespace, |_| true)?;
-
-    create(&client, &format!("{SERVER}/api/v1/nodes"), nodes, node)
-        .and_then(|()| create(&client, &format!("{namespace}/pods"), pods, pod))
+    create(client, &format!("{SERVER}/api/v1/nodes"), nodes, node)
+        .and_then(|()| create(client, &format!("{namespace}/pods"), pods, pod))
         .with_context(|| server.log_tail())?;
     rustix::fs::sync();
     let bound = "watch=true&resourceVersion=0&fieldSelector=spec.nodeName%21%3D";
     let watch = client.follow(&format!("{namespace}/pods?{bound}"), DEADLINE)?;
-    let scheduler = Daemon::start(binaries, "kube-scheduler", SCHEDULER, &directory)?;
+    let scheduler = Daemon::start(binaries, "kube-scheduler", SCHEDULER, directory)?;
     time_bindings(watch, pods).with_context(|| scheduler.log_tail())
 }
 

@@ -1,6 +1,8 @@
-//! The contenders of the `peers` benchmark: Kelson, Nomad and the Kubernetes control plane.
+//! The contenders of the comparisons: Kelson, Nomad and the Kubernetes control plane.
 
+mod autoscaled;
 mod daemon;
+mod hpa;
 mod kelson;
 mod kubernetes;
 mod nomad;
@@ -8,6 +10,8 @@ mod packages;
 mod runner;
 mod starts;
 
+pub(crate) use autoscaled::{Autoscaled, Tasks};
+pub(crate) use hpa::Hpa;
 pub(crate) use kelson::{Kelson, commit_to_running};
 pub(crate) use kubernetes::first_to_last_binding;
 pub(crate) use nomad::Nomad;

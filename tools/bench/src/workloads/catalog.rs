@@ -6,6 +6,7 @@ type Benchmark = fn() -> Result<()>;
 
 const ALL: &[(&str, Benchmark)] = &[
     ("affinity", super::affinity::main),
+    ("autoscale", super::autoscale::main),
     ("backup", super::backup::main),
     ("basic", super::basic::main),
     ("boundary", super::boundary::main),

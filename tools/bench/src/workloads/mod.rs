@@ -1,6 +1,7 @@
 //! The benchmarks, one per file. `catalog.rs` names them.
 
 mod affinity;
+mod autoscale;
 mod backup;
 mod basic;
 mod boundary;
