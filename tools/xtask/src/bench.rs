@@ -28,7 +28,7 @@ pub(crate) fn run(root: &Path, args: &[&str]) -> Result<()> {
     crate::setup::ensure_tools(root)?;
     if matches!(
         name,
-        "launch" | "network" | "peers" | "task-network" | "telemetry"
+        "autoscale" | "launch" | "network" | "peers" | "task-network" | "telemetry"
     ) {
         crate::packages::ensure_all(root)?;
     }

@@ -4,7 +4,8 @@
 //! Kelson serves real requests with real containers. At the same time, the HPA can read the same
 //! load without delay, and its pods count as ready immediately.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
+use std::sync::mpsc;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result, ensure};
@@ -173,33 +174,20 @@ impl Setup {
     fn replay(&self, load: &Arrivals, target: usize) -> Result<[Score; 2]> {
         let policy = format!("min: 1, max: {MAX_TASKS}, requestsPerSecond: {target}");
         let mut kelson = Autoscaled::start(&self.scratch, &self.image, &policy)?;
-        let hpa = Hpa::start(&self.kubernetes, &self.scratch, target, MAX_TASKS)?;
-        let (ingress, start) = (kelson.dev.ingress()?, Instant::now());
+        let ingress = kelson.dev.ingress()?;
+        // Kelson adds routes to this network namespace, and a peer must have none.
+        let network = loopback_network(&self.scratch)?;
+        let (started, start) = mpsc::channel();
         std::thread::scope(|scope| {
-            let client = scope.spawn(|| load.send(ingress, start));
-            let (mut scores, mut last) = (<[Score; 2]>::default(), Duration::ZERO);
-            while last < load.duration() {
-                std::thread::sleep(SAMPLE_INTERVAL);
-                let (pods, now) = (hpa.replicas()?, start.elapsed());
-                let (rate, elapsed) = (load.rate_at(now), now.saturating_sub(last));
-                let tasks = [
-                    kelson.tasks()?,
-                    Tasks {
-                        ready: pods,
-                        reserved: pods,
-                    },
-                ];
-                hpa.set_load(rate)?;
-                for (score, tasks) in scores.iter_mut().zip(tasks) {
-                    score.task_seconds += elapsed.as_secs_f64() * tasks.reserved as f64;
-                    if rate > tasks.ready * target {
-                        score.overloaded += elapsed;
-                        score.last_overload = now;
-                    }
-                }
-                last = now;
-            }
-            let failures = client.join().ok().context("the client panicked")?;
+            let client = scope.spawn(move || start.recv().map(|at| load.send(ingress, at)));
+            let kelson = &mut kelson;
+            let scores = containers::in_network(&network, move || {
+                let hpa = Hpa::start(&self.kubernetes, &self.scratch, target, MAX_TASKS)?;
+                let start = Instant::now();
+                started.send(start)?;
+                sample(kelson, &hpa, load, start, target)
+            })?;
+            let failures = client.join().ok().context("the client panicked")??;
             ensure!(
                 failures.is_empty(),
                 "{} requests failed, first {:?}",
@@ -209,6 +197,53 @@ impl Setup {
             Ok(scores)
         })
     }
+}
+
+/// Creates a network namespace that has only loopback, and returns its file.
+fn loopback_network(scratch: &Path) -> Result<PathBuf> {
+    let file = scratch.join("hpa-network");
+    if !file.exists() {
+        std::fs::write(&file, "")?;
+    }
+    let status = kelson_testkit::command("unshare")
+        .arg(format!("--net={}", file.display()))
+        .args(["busybox", "ip", "link", "set", "lo", "up"])
+        .status()?;
+    ensure!(status.success(), "cannot create a network namespace");
+    Ok(file)
+}
+
+/// Gives the HPA its metric and scores both contenders until the load ends.
+fn sample(
+    kelson: &mut Autoscaled,
+    hpa: &Hpa,
+    load: &Arrivals,
+    start: Instant,
+    target: usize,
+) -> Result<[Score; 2]> {
+    let (mut scores, mut last) = (<[Score; 2]>::default(), Duration::ZERO);
+    while last < load.duration() {
+        std::thread::sleep(SAMPLE_INTERVAL);
+        let (pods, now) = (hpa.replicas()?, start.elapsed());
+        let (rate, elapsed) = (load.rate_at(now), now.saturating_sub(last));
+        let tasks = [
+            kelson.tasks()?,
+            Tasks {
+                ready: pods,
+                reserved: pods,
+            },
+        ];
+        hpa.set_load(rate)?;
+        for (score, tasks) in scores.iter_mut().zip(tasks) {
+            score.task_seconds += elapsed.as_secs_f64() * tasks.reserved as f64;
+            if rate > tasks.ready * target {
+                score.overloaded += elapsed;
+                score.last_overload = now;
+            }
+        }
+        last = now;
+    }
+    Ok(scores)
 }
 
 /// Counts log entries once every Service has started its task and stopped it again.
