@@ -78,3 +78,43 @@ test("a member sends the OIDC client secret @slow", async ({ page, nodes }) => {
   await sso(page).click();
   await expect(account(page)).toHaveText("oidc:sso@example.com");
 });
+
+test("an expired OIDC session is renewed while the provider has the same user @slow", async ({
+  page,
+  nodes,
+}) => {
+  const cluster = await nodes.bootstrap(1, []);
+  const provider = await IdentityProvider.start();
+  await cluster.kelson("access", "provider", "set", provider.issuer, "--audience", CLIENT_ID);
+  await cluster.kelson("access", "grant", "oidc:sso@example.com", "reader");
+  const url = `${cluster.url}/ui/agents?q=node-2`;
+  await page.goto(url);
+  await sso(page).click();
+  await expect(account(page)).toBeVisible();
+  provider.claims = { exp: 1 };
+  const expired = provider.idToken("nonce");
+  provider.claims = {};
+  // Each tab has its own limit on renewals.
+  const expireIn = async (tab: Page): Promise<Page> => {
+    await tab.goto(`${cluster.url}/ui/auth/methods`);
+    await tab.evaluate((token) => localStorage.setItem("kelson.token", token), expired);
+    await tab.goto(url, { waitUntil: "commit" });
+    return tab;
+  };
+
+  await expect(account(await expireIn(page))).toHaveText("oidc:sso@example.com");
+  await expect(page).toHaveURL(url);
+  await expect((await expireIn(page)).getByRole("alert")).toContainText("expired or revoked");
+  await page.goto("about:blank");
+
+  provider.claims = { sub: "2" };
+  for (const [hasSession, message] of [
+    [true, "changed accounts"],
+    [false, "Your session has ended"],
+  ] as const) {
+    provider.hasSession = hasSession;
+    const tab = await expireIn(await page.context().newPage());
+    await expect(tab.getByRole("alert")).toContainText(message);
+    await tab.close();
+  }
+});

@@ -5,6 +5,7 @@ import { fetchIdentity, type Identity, IdentityContext } from "./identity";
 import { LoginFrame } from "./LoginFrame";
 import { LoginPage } from "./LoginPage";
 import { linkCode, logInFromUrl } from "./login";
+import { renewOidc } from "./oidc";
 import { forgetToken, onSessionChange, storedToken, UNAUTHENTICATED } from "./session";
 
 const RETRY_MS = 2_000;
@@ -21,6 +22,8 @@ async function authenticate(): Promise<State> {
   } catch (error) {
     if (isTransient(error)) return { phase: "connecting", error };
     const rejected = error instanceof ApiError && error.status === 401;
+    // The token stays during a renewal, because removing it would log out every tab.
+    if (rejected && (await renewOidc())) return { phase: "anonymous" };
     if (rejected && token === storedToken()) forgetToken();
     return { phase: "anonymous", error: token || !rejected ? error : undefined };
   }

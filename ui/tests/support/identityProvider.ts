@@ -16,6 +16,8 @@ export class IdentityProvider {
   claims: Record<string, unknown> = {};
   /** The `Authorization` header that the token endpoint requires. */
   authorization: string | undefined;
+  /** Whether a request with `prompt=none` succeeds. */
+  hasSession = true;
   private readonly keys = generateKeyPairSync("rsa", { modulusLength: 2048 });
   private readonly codes = new Map<string, URLSearchParams>();
   private readonly server = createServer((request, response) => this.serve(request, response));
@@ -46,7 +48,9 @@ export class IdentityProvider {
     if (pathname === "/authorize") {
       const code = randomUUID();
       this.codes.set(code, searchParams);
-      const location = `${searchParams.get("redirect_uri")}?code=${code}&state=${searchParams.get("state")}`;
+      const isDenied = searchParams.get("prompt") === "none" && !this.hasSession;
+      const answer = isDenied ? "error=login_required" : `code=${code}`;
+      const location = `${searchParams.get("redirect_uri")}?${answer}&state=${searchParams.get("state")}`;
       response.writeHead(302, { location }).end();
     } else if (pathname === "/token") {
       const token = await this.redeem(request);
