@@ -19,6 +19,8 @@ pub(crate) type RoleResult = Result<RoleReport, String>;
 
 /// Bounds the CPU time that a check can cost the agent by printing without a pause.
 const READ_PAUSE: Duration = Duration::from_millis(10);
+/// The shortest time before one error replaces another, since each change becomes a log entry.
+const ERROR_INTERVAL: Duration = Duration::from_secs(30);
 
 /// Checks a task until it is dropped.
 pub(crate) async fn check_role(
@@ -30,13 +32,18 @@ pub(crate) async fn check_role(
     let ProbeKind::Command { program, arguments } = &probe.kind else {
         return;
     };
-    let publish = |new: RoleResult| {
-        // Only the first of several errors is kept, since each change becomes a log entry.
-        results.send_if_modified(|old| {
-            old.as_ref()
-                .is_none_or(|it| it.as_ref().ok() != new.as_ref().ok())
-                && old.replace(new) != *old
-        });
+    let mut published = Instant::now();
+    let mut publish = |new: RoleResult| {
+        let is_due =
+            |old: &RoleResult| old.is_ok() || new.is_ok() || published.elapsed() >= ERROR_INTERVAL;
+        if results
+            .borrow()
+            .as_ref()
+            .is_none_or(|old| *old != new && is_due(old))
+        {
+            results.send_replace(Some(new));
+            published = Instant::now();
+        }
     };
     let mut failures = 0u32;
     loop {
