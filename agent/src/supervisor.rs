@@ -228,7 +228,7 @@ impl Supervisor {
         TaskSettings {
             stop_signal: plan.map_or(15, |plan| plan.stop_signal),
             stop_grace: order.template.stop.grace,
-            stop_drain: self.drain_limit(order),
+            stop_drain: self.drain_limit(order, None),
             health: plan
                 .and_then(|plan| plan.health.as_ref())
                 .map(|probe| probe.timing),
@@ -438,7 +438,16 @@ impl Supervisor {
             match decision {
                 Decision::Start(order) => self.start(*order),
                 Decision::Update(order) => self.update(*order),
-                Decision::Stop { task, reason } => self.handle_input(task, Input::Stop { reason }),
+                Decision::Stop {
+                    task,
+                    reason,
+                    default_drain,
+                } => {
+                    if let Some(default) = default_drain {
+                        self.set_default_drain(task, default);
+                    }
+                    self.handle_input(task, Input::Stop { reason });
+                }
                 Decision::Refuse { task, reason } => {
                     let (machine, effects) = Task::adopt_terminated(
                         task,

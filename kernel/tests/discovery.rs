@@ -528,17 +528,20 @@ async fn a_held_request_wakes_its_service_through_a_follower_and_after_a_leader_
     talker::accept(&first.kernel, vec![pools]).await;
     until("the kind is installed", async || {
         let state = first.kernel.state();
-        state.cluster_version >= 4 && state.kinds().any(|it| it == "Pool")
+        let namespace = talker::key("Pool", "web").namespace;
+        state.framework_for("Pool", &namespace).is_some()
     })
     .await;
-    let key = talker::key("Pool", "web");
-    let mut pool = talker::workload(key.clone());
-    let mut spec = pool.spec.value();
-    spec["instances"] = json!(0);
-    spec["autoscale"] = json!({"min": 0, "max": 1, "concurrency": 1, "scaleDownAfter": "1s"});
-    spec["ports"] = json!([{"name": "http", "servicePort": 80}]);
-    pool.spec = spec.into();
-    talker::accept(&first.kernel, vec![pool]).await;
+    let pools = [("web", 0), ("wiki", 0), ("worker", 2)].map(|(name, count)| {
+        let mut pool = talker::workload(talker::key("Pool", name));
+        let mut spec = pool.spec.value();
+        spec["instances"] = json!(count);
+        spec["autoscale"] = json!({"min": 0, "max": 2, "concurrency": 1, "scaleDownAfter": "1s"});
+        spec["ports"] = json!([{"name": "http", "servicePort": 80}]);
+        pool.spec = spec.into();
+        pool
+    });
+    talker::accept(&first.kernel, pools.into()).await;
     register(&first.kernel, 1, "127.0.0.1").await;
     let proxy = RecordProxy {
         agent: AGENT,
@@ -552,20 +555,22 @@ async fn a_held_request_wakes_its_service_through_a_follower_and_after_a_leader_
     assert!(
         matches!(&snapshot[1], Change::PutService(web) if web.virtual_ip.is_some() && web.autoscaled.as_ref().unwrap().ports[0].service == Some(80))
     );
-    let held = json!({"service": ScopedName::from_key(&key), "total": {"inFlight": 1}, "held": 1, "tasks": []});
-    let report_until = async |is_idle: bool| {
+    let report_until = async |name: &str, is_idle: bool| {
+        let key = talker::key("Pool", name);
+        let held = json!({"service": ScopedName::from_key(&key), "total": {"inFlight": 1}, "held": 1, "tasks": []});
         let report =
             json!({"windowMillis": 1, "services": Vec::from_iter((!is_idle).then_some(&held))});
         let report = Interest::Load(serde_json::from_value(report).unwrap());
         until("the count follows the load", async || {
             watcher.up.send(request(&report)).await.unwrap();
-            peers[0].kernel.state().objects[&key].is_idle() == is_idle
+            let state = peers[0].kernel.state();
+            state.objects[&key].scale.as_ref().unwrap().count == 1
         })
         .await;
     };
-    report_until(false).await;
+    report_until("web", false).await;
     // This needs the follower's list of reporters.
-    report_until(true).await;
+    report_until("worker", true).await;
     first.stop().await;
-    report_until(false).await;
+    report_until("wiki", false).await;
 }

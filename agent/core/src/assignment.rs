@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use kelson_model::id::TaskId;
+use kelson_model::quantity::Millis;
 
 use crate::launch::TaskOrder;
 
@@ -20,6 +21,8 @@ pub enum Order {
     Stop {
         /// The protocol's keyword for the stop reason.
         reason: String,
+        /// Replaces the default of `stop.drain`.
+        default_drain: Option<Millis>,
     },
     /// The kernel has recorded the exit, so the task's files may be deleted.
     Forget,
@@ -52,6 +55,8 @@ pub enum Decision {
         task: TaskId,
         /// The stop reason.
         reason: String,
+        /// Replaces the default of `stop.drain`.
+        default_drain: Option<Millis>,
     },
     /// Report it as failed, because its order is invalid.
     Refuse {
@@ -142,9 +147,19 @@ impl Assignments {
                 Some(Decision::Refuse { task, reason })
             }
             (Order::Invalid { .. } | Order::Keep, Some(_)) => None,
-            (Order::Stop { reason }, Some(_)) => {
+            (
+                Order::Stop {
+                    reason,
+                    default_drain,
+                },
+                Some(_),
+            ) => {
                 self.generations.insert(task, generation);
-                Some(Decision::Stop { task, reason })
+                Some(Decision::Stop {
+                    task,
+                    reason,
+                    default_drain,
+                })
             }
             (Order::Stop { .. } | Order::Keep, None) => Some(Decision::Unknown { task }),
             (Order::Forget, Some(_)) => {
@@ -207,6 +222,7 @@ mod tests {
             generation,
             Order::Stop {
                 reason: "byHand".to_owned(),
+                default_drain: None,
             },
         )
     }

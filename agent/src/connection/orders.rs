@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use kelson_agent_core::{Batch, Order, TaskOrder, VolumeOrder};
 use kelson_model::id::TaskId;
 use kelson_model::limits::MaxLimits;
+use kelson_model::quantity::Millis;
 use kelson_model::quantity::{Bytes, MilliCpus};
 use kelson_model::template::TaskTemplate;
 use kelson_model::volume::VolumeLabel;
@@ -53,6 +54,7 @@ fn read_batch(assignments: v1::Assignments) -> Batch {
             }
             assignment::Order::Stop(stop) => Order::Stop {
                 reason: stop.reason,
+                default_drain: stop.default_drain_millis.map(Millis),
             },
             assignment::Order::Forget(v1::Forget {}) => Order::Forget,
             assignment::Order::Keep(v1::Keep {}) => Order::Keep,

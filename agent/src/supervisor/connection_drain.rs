@@ -48,12 +48,19 @@ fn tcp_ports(order: &TaskOrder) -> Vec<u16> {
 impl Supervisor {
     /// The longest drain of a task. A sidecar defaults to that of its main task, which has a lower
     /// ID and so is already known.
-    pub(super) fn drain_limit(&self, order: &TaskOrder) -> Millis {
+    pub(super) fn drain_limit(&self, order: &TaskOrder, default: Option<Millis>) -> Millis {
+        let limit = |it: &TaskOrder| {
+            it.template
+                .stop
+                .drain
+                .or(default)
+                .unwrap_or(it.template.drain())
+        };
         let Some(slot) = order.environment.get(GROUP_SLOT) else {
             return if order.ports.is_empty() {
                 Millis(0)
             } else {
-                order.template.drain()
+                limit(order)
             };
         };
         let name = format!("{}.{slot}", order.workload);
@@ -69,7 +76,15 @@ impl Supervisor {
             .template
             .stop
             .drain
-            .unwrap_or(main.unwrap_or(order).template.drain())
+            .unwrap_or(limit(main.unwrap_or(order)))
+    }
+
+    pub(super) fn set_default_drain(&mut self, task: TaskId, default: Millis) {
+        let order = self.tasks.get(&task).and_then(|it| it.order.as_ref());
+        let limit = order.map(|it| self.drain_limit(it, Some(default)));
+        if let Some((limit, task)) = limit.zip(self.tasks.get_mut(&task)) {
+            task.machine.set_drain_limit(limit);
+        }
     }
 
     /// A task, with the other tasks of its group: a request to one may depend on any of them.

@@ -265,7 +265,14 @@ impl FakeKernel {
 
     pub(crate) fn stop(&self, task: u64) {
         let reason = "byHand".to_owned();
-        self.assign(task, 2, assignment::Order::Stop(v1::StopOrder { reason }));
+        self.assign(
+            task,
+            2,
+            assignment::Order::Stop(v1::StopOrder {
+                reason,
+                default_drain_millis: None,
+            }),
+        );
     }
 
     pub(crate) fn forget(&self, task: u64) {

@@ -183,7 +183,15 @@ impl AssignmentPages {
                         ..spec(task, run, common)
                     })
                 }
-                AssignedAction::Stop(reason) => Wire::Stop(stop(reason)),
+                AssignedAction::Stop(reason) => {
+                    let object = self.state.object_of(task.workload());
+                    let is_autoscaled = reason == StopReason::ScaledDown
+                        && object.is_some_and(|it| it.scale.is_some());
+                    Wire::Stop(v1::StopOrder {
+                        default_drain_millis: is_autoscaled.then_some(AUTOSCALE_DRAIN_MILLIS),
+                        ..stop(reason)
+                    })
+                }
                 AssignedAction::Forget => Wire::Forget(v1::Forget {}),
             })
         };
@@ -212,9 +220,13 @@ impl AssignmentPages {
     }
 }
 
+/// The ingress's default response timeout. No successor waits for a task that the autoscaler stops.
+const AUTOSCALE_DRAIN_MILLIS: u64 = 60_000;
+
 fn stop(reason: StopReason) -> v1::StopOrder {
     v1::StopOrder {
         reason: StopReason::as_str(reason).to_owned(),
+        default_drain_millis: None,
     }
 }
 

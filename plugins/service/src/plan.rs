@@ -16,12 +16,12 @@
 use kelson_sdk::{Backoff, BySlot, Check, Clearing, Fit, KillReason, Successors, Task, TaskState};
 
 use crate::deadline::{OFFER_GRACE, RolloutClock};
-use crate::scaling::{ACTIVATION_GRACE, failed_start, fallback_slots, is_unproven};
+use crate::scaling::{ACTIVATION_GRACE, fallback_slots, is_unproven};
 use crate::slots::Slot;
 use crate::spec::OnFailure;
 use crate::status::{
-    ServiceStatus, report_crash_loop, report_failed_start, report_scale_up, report_unplaceable,
-    set_missing_offers, status_of,
+    ServiceStatus, report_crash_loop, report_scale_up, report_unplaceable, set_missing_offers,
+    status_of,
 };
 use crate::view::{SlotState, Start, View};
 
@@ -114,10 +114,6 @@ pub fn plan_workload<'a>(view: &View<'_>, tasks: &'a [&'a Task]) -> Plan {
     }
     plan.counted_from = clock.counted_from_now(view);
     conclude(view, &clock, (&seats, all), &mut plan);
-    if let Some((task, status)) = failed_start(view, all).zip(plan.status.as_mut()) {
-        plan.forgets.retain(|it| *it != task.id);
-        report_failed_start(status, view, task);
-    }
     plan
 }
 

@@ -149,20 +149,6 @@ impl SlotState<'_> {
     }
 }
 
-/// The last task of a Service that is now idle, if that task failed to start.
-pub(crate) fn failed_start<'a>(view: &View<'_>, tasks: &[&'a Task]) -> Option<&'a Task> {
-    view.spec
-        .autoscale
-        .as_ref()
-        .filter(|_| view.spec.instances == 0)?;
-    tasks.iter().copied().max_by_key(|it| it.id).filter(|it| {
-        it.state.is_terminal()
-            && it.template_id == view.want.template_id
-            && !it.had_proved(view.spec.update.min_healthy)
-            && (!is_stopped_as_planned(it) || it.attempts > 1 && it.healthy_since.is_none())
-    })
-}
-
 /// The unserved slots that get the good version, because the new one has no available task yet
 /// and may be broken. The value says whether the new version is attempted there too.
 pub(crate) fn fallback_slots(view: &View<'_>, seats: &[SlotState<'_>]) -> BTreeMap<u32, bool> {

@@ -483,15 +483,6 @@ pub(crate) fn report_scale_up(status: &mut ServiceStatus) {
     }
 }
 
-/// Adds to the status of an idle Service that its last start failed.
-pub(crate) fn report_failed_start(status: &mut ServiceStatus, view: &View<'_>, task: &Task) {
-    let (name, slot, how) = (view.name, task.slot, describe_exit(task, view));
-    status.message += &format!(
-        "; its last start failed: {name}.{slot} {how} at attempt {}",
-        task.attempts
-    );
-}
-
 /// Reports a crash loop whose latest task is healthy for now.
 pub(crate) fn report_crash_loop(
     status: &mut ServiceStatus,

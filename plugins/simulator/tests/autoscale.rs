@@ -163,17 +163,6 @@ fn a_start_from_zero_that_fails_or_hangs_is_not_healthy() {
         world.cluster.exit(world.task(WEB, 0), 1);
         world.turns();
         world.says(WEB, "Progressing");
-        scale(world, 0);
-        assert!(
-            world
-                .status(WEB)
-                .contains("its last start failed: web.0 exited with status 1")
-        );
-        for count in [1, 0] {
-            scale(world, count);
-            run(world, 4);
-        }
-        assert!(world.status(WEB).ends_with("until there is load"));
     });
 }
 

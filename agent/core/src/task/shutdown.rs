@@ -96,6 +96,11 @@ impl Task {
         }
     }
 
+    /// Sets the longest drain of a stop that has not begun.
+    pub fn set_drain_limit(&mut self, limit: Millis) {
+        self.settings.stop_drain = limit;
+    }
+
     /// How long the signal may wait. Only the voluntary stop of a ready task does.
     fn drain(&self, reason: &str) -> Millis {
         if !self.report().status.ready {

@@ -101,7 +101,10 @@ const PERCENT: Parser<u32> = (
     "a percentage, such as 70%",
 );
 const TARGET: Parser<u64> = (thousandths, "a number of at least 0.001");
-const DURATION: Parser<Millis> = (|it| it.as_str()?.parse().ok(), "a duration, such as 1m");
+const DURATION: Parser<Millis> = (
+    |it| it.as_str()?.parse().ok().filter(|it| *it >= Millis(1000)),
+    "a duration of at least 1s",
+);
 const STRING: Parser<String> = (
     |it| {
         it.as_str()
@@ -264,6 +267,8 @@ pub enum ScaleReason {
     Idle,
     /// The count was outside new bounds.
     Bounds,
+    /// Tasks are on unreachable nodes, and others must take their load.
+    Unreachable,
 }
 
 /// A change of the count, with its inputs.
@@ -289,6 +294,7 @@ impl fmt::Display for ScaleDecision {
             ScaleReason::Activation => "activation",
             ScaleReason::Idle => "idle",
             ScaleReason::Bounds => "new bounds",
+            ScaleReason::Unreachable => "unreachable tasks",
         };
         write!(f, "scaled from {} to {} ({reason}): ", self.from, self.to)?;
         self.inputs.iter().try_for_each(|it| write!(f, "{it}; "))?;
@@ -353,6 +359,10 @@ mod tests {
             (json!({"min": 4, "max": 3, "cpu": "70%"}), "/min"),
             (json!({"min": 0, "max": 3, "cpu": "70%"}), "/min"),
             (json!({"max": 3}), ""),
+            (
+                json!({"max": 3, "cpu": "70%", "scaleDownAfter": "0s"}),
+                "/scaleDownAfter",
+            ),
             (json!({"max": 3, "cpu": "0%"}), "/cpu"),
             (json!({"max": 3, "concurrency": -1}), "/concurrency"),
             (json!({"max": 3, "concurrency": 1.2345e-9}), "/concurrency"),

@@ -22,16 +22,16 @@ const MIN_WINDOW: Millis = Millis(1000);
 const SMALL_STEP_WINDOWS: u64 = 3;
 /// A longer time between two evaluations counts as unobserved.
 const MAX_PAUSE: Millis = Millis(5000);
-/// How long a first task may take to become ready after its clients have given up.
-const ACTIVATION_TIMEOUT: Millis = Millis(120_000);
 
 /// A workload at one moment.
 #[derive(Debug, Clone, Default)]
 pub struct Observation {
     /// Its count, which is within the policy's bounds.
     pub count: u32,
-    /// Its ready tasks, of all versions.
+    /// Its ready tasks on reachable nodes, of all versions.
     pub ready: u32,
+    /// Its tasks on unreachable nodes. They use up the count, but may serve nothing.
+    pub unreachable: u32,
     /// One for each metric.
     pub readings: Vec<Reading>,
 }
@@ -79,8 +79,6 @@ pub struct Scaler {
     /// Oldest first, with strictly decreasing counts.
     peaks: VecDeque<Peak>,
     growth: GrowthLimit,
-    /// When the count left zero, until a task is ready.
-    activated: Option<ClusterTime>,
 }
 
 impl Scaler {
@@ -95,6 +93,10 @@ impl Scaler {
         let (count, ready) = (seen.count, seen.ready);
         let inputs = Vec::from_iter(seen.readings.iter().filter_map(Reading::input));
         let (need, hold) = self.need(now, policy, seen, &inputs);
+        let need = match need {
+            0 => 0,
+            _ => policy.clamp(need.saturating_add(seen.unreachable)),
+        };
         let window = policy
             .scale_down_after
             .unwrap_or(DEFAULT_SCALE_DOWN_AFTER)
@@ -126,7 +128,7 @@ impl Scaler {
         let decision = basis.map(|it| ScaleDecision {
             from: count,
             to: it.count,
-            reason: reason(count, it.count),
+            reason: reason(seen, it.count),
             ready,
             inputs: it.inputs.clone(),
         });
@@ -148,7 +150,7 @@ impl Scaler {
         }
     }
 
-    /// The count that this moment alone calls for.
+    /// The reachable tasks that this moment alone calls for.
     fn need(
         &mut self,
         now: ClusterTime,
@@ -156,7 +158,7 @@ impl Scaler {
         seen: &Observation,
         inputs: &[ScaleInput],
     ) -> (u32, Option<Hold>) {
-        let (count, ready) = (seen.count, seen.ready);
+        let (count, ready) = (seen.count.saturating_sub(seen.unreachable), seen.ready);
         let concurrency = inputs
             .iter()
             .find(|it| it.metric == ScaleMetric::Concurrency);
@@ -182,12 +184,6 @@ impl Scaler {
             .map(|it| it.wanted)
             .max()
             .unwrap_or(0);
-        self.activated = match count {
-            0 => Some(now),
-            _ => self
-                .activated
-                .filter(|at| ready == 0 && now.since(*at) < ACTIVATION_TIMEOUT),
-        };
         let possible = seen
             .readings
             .iter()
@@ -201,8 +197,11 @@ impl Scaler {
             };
             (need, Some(hold))
         } else if let Some((most, metric)) = possible.max().filter(|it| it.0 > need) {
-            (need.max(most.min(count)), Some(Hold::Uncertain(metric)))
-        } else if need == 0 && count > 0 && self.activated.is_some() {
+            // If every task is unreachable, one takes over and restores the measurement.
+            let held = count.max(seen.count.min(1));
+            (need.max(most.min(held)), Some(Hold::Uncertain(metric)))
+        } else if need == 0 && count > 0 && ready == 0 {
+            // At zero it would be reported as healthy, although it may be unable to start.
             (1, Some(Hold::WaitingForTasks(ready)))
         } else {
             (need, None)
@@ -214,10 +213,12 @@ fn is_idle_cpu(metric: ScaleMetric, value: u64, target: u64) -> bool {
     metric == ScaleMetric::Cpu && value <= target / 2
 }
 
-fn reason(from: u32, to: u32) -> ScaleReason {
+fn reason(seen: &Observation, to: u32) -> ScaleReason {
+    let from = seen.count;
     match (from, to) {
         (0, _) => ScaleReason::Activation,
         (_, 0) => ScaleReason::Idle,
+        _ if to > from && to - from <= seen.unreachable => ScaleReason::Unreachable,
         _ if to > from.saturating_mul(2) => ScaleReason::Burst,
         _ => ScaleReason::Load,
     }

@@ -40,6 +40,7 @@ struct Service {
     /// When each task is ready.
     tasks: Vec<ClusterTime>,
     start_up: Millis,
+    unreachable: u32,
     surge: Option<ClusterTime>,
     traffic: TrafficMeter,
     cpu: CpuMeter,
@@ -78,7 +79,8 @@ impl Service {
             self.now.0 += STEP;
             let seen = Observation {
                 count: self.tasks.len() as u32,
-                ready: self.ready().len() as u32,
+                ready: self.ready().len() as u32 - self.unreachable,
+                unreachable: self.unreachable,
                 readings: read(self),
             };
             self.last = self.scaler.evaluate(self.now, &self.policy, &seen);
@@ -151,6 +153,16 @@ fn one_request_starts_a_task_which_stays_until_it_is_ready_and_its_connections_h
     service.serve(17, 0);
     assert_eq!(service.counts, [1, 0]);
     assert!(service.traffic.is_empty());
+}
+
+#[test]
+fn a_workload_becomes_idle_only_once_it_can_start() {
+    let mut service = Service::new(0, 600_000, json!({"min": 0, "concurrency": 1}));
+    service.serve(1, 1);
+    service.serve(600, 0);
+    assert_eq!(service.counts, [1]);
+    service.serve(20, 0);
+    assert_eq!(service.counts, [1, 0]);
 }
 
 #[test]
@@ -242,6 +254,20 @@ fn a_missing_metric_holds_the_count_while_another_can_raise_it() {
     assert_eq!(service.last.missing.as_deref(), Some("query: NaN"));
     service.serve(14, 0);
     assert_eq!(service.counts, [8]);
+}
+
+#[test]
+fn tasks_on_an_unreachable_node_are_made_up_for_once() {
+    for (count, unreachable) in [(1, 1), (6, 2)] {
+        let mut service = Service::new(count as usize, 500, json!({"concurrency": 1}));
+        service.unreachable = unreachable;
+        service.serve(30, count.into());
+        let missing = Reading::unknown(ScaleMetric::Concurrency);
+        service.run(60, |_| vec![missing.clone()]);
+        service.unreachable = 0;
+        service.serve(60, count.into());
+        assert_eq!(service.counts, [count + unreachable, count]);
+    }
 }
 
 #[test]

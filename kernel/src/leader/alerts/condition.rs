@@ -4,6 +4,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use kelson_model::agent::AgentState;
+use kelson_model::autoscale::{ScaleDecision, ScaleReason};
 use kelson_model::config::ConfigKind;
 use kelson_model::declared::{SourceSpec, declares_source, is_for_reconciler};
 use kelson_model::discovery::ScopedName;
@@ -18,6 +19,8 @@ use kelson_state::{State, TaskRef};
 
 /// A rollout may have to stop a workload's only task before it starts the next.
 const ROLLOUT_TOLERANCE: Duration = Duration::from_secs(30);
+/// Proxies hold requests for this long while a task starts from zero.
+const ACTIVATION_TOLERANCE: Duration = Duration::from_secs(30);
 /// The bound of a planned switchover.
 const SWITCHOVER_TOLERANCE: Duration = Duration::from_secs(3);
 
@@ -87,7 +90,10 @@ pub(super) fn outage(
     let mut primaries = (service.into_iter().flat_map(|it| &it.subsets))
         .filter(|(label, _)| label.rsplit('-').next() == Some("primary"));
     let (reason, tolerance) = if serving().next().is_none() {
-        ("Unavailable", Duration::ZERO)
+        match is_activating(state, object) {
+            true => ("Unavailable", ACTIVATION_TOLERANCE),
+            false => ("Unavailable", Duration::ZERO),
+        }
     } else if matches!(object.status.reason.as_str(), "Electing" | "NoPrimary")
         || primaries.any(|(_, it)| !serving().any(|task| it.slots.contains(&slot_of(task))))
     {
@@ -101,6 +107,15 @@ pub(super) fn outage(
         false => tolerance,
     };
     Some(Outage { reason, tolerance })
+}
+
+/// Whether the autoscaler has just asked for its first tasks.
+fn is_activating(state: &State, object: &Object) -> bool {
+    object.scale.as_ref().is_some_and(|scale| {
+        let age = Duration::from_millis(state.time.since(scale.since).0);
+        let is_first = |it: &ScaleDecision| it.ready == 0 && it.reason != ScaleReason::Unreachable;
+        age < ACTIVATION_TOLERANCE && scale.last.as_ref().is_some_and(is_first)
+    })
 }
 
 fn is_serving(state: &State, object: &Object, task: TaskRef<'_>) -> bool {

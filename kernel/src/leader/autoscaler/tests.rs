@@ -37,7 +37,8 @@ async fn start() -> Peer {
     accept(&peer.kernel, vec![pools]).await;
     until("the kind is installed", async || {
         let state = peer.kernel.state();
-        state.cluster_version >= 4 && state.kinds().any(|it| it == "Pool")
+        let namespace = key("Pool", "any").namespace;
+        state.framework_for("Pool", &namespace).is_some()
     })
     .await;
     peer
@@ -262,7 +263,8 @@ async fn prometheus_sets_the_count_and_each_bad_result_holds_it() {
     ]);
     accept(&peer.kernel, objects).await;
     until_count(&peer, "full", 5).await;
-    until_count(&peer, "drained", 0).await;
+    // Without an agent, no task has become ready.
+    until_count(&peer, "drained", 1).await;
     for (name, _, _, message) in bad {
         assert_eq!(
             until_why(&peer, name, message).await["autoscale"]["count"],

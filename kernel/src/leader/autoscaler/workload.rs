@@ -2,6 +2,7 @@
 
 use std::cmp::Reverse;
 
+use kelson_model::agent::AgentState;
 use kelson_model::autoscale::{Autoscale, ScaleCondition, ScaleMetric, ScaleQuery};
 use kelson_model::id::{TaskId, WorkloadId};
 use kelson_model::quantity::Millis;
@@ -12,9 +13,9 @@ use kelson_scheduling::autoscale::{
     CpuMeter, Evaluation, Observation, Reading, ReadyTask, Scaler, TrafficMeter,
 };
 use kelson_scheduling::explain::METRICS_MISSING;
-use kelson_state::State;
 use kelson_state::command::ScaleChange;
 use kelson_state::object::{Object, ScaleState};
+use kelson_state::{State, TaskRef};
 
 use crate::handle::load_reports::Gap;
 
@@ -83,9 +84,20 @@ impl Workload {
             (self.policy, self.traffic, self.cpu) = (scale.policy.clone(), old.traffic, old.cpu);
         }
         let ready = ready_tasks(state, id);
+        let is_reachable = |id| {
+            state
+                .agents
+                .get(&id)
+                .is_some_and(|it| it.state == AgentState::Ready)
+        };
+        let serving = ready.iter().filter(|it| is_reachable(it.agent));
+        let unreachable = instances(state, id).filter(|it| !is_reachable(it.agent()));
         let seen = Observation {
             count: scale.count,
-            ready: u32::try_from(ready.len()).unwrap_or(u32::MAX),
+            ready: u32::try_from(serving.count()).unwrap_or(u32::MAX),
+            unreachable: u32::try_from(unreachable.count())
+                .unwrap_or(u32::MAX)
+                .min(scale.count),
             readings: self.read(scale.count, &ready, gap, now),
         };
         let evaluation = self.scaler.evaluate(now, &self.policy, &seen);
@@ -184,12 +196,16 @@ impl Workload {
     }
 }
 
-/// The ready tasks of all versions, without a Service's sidecars and actions.
-fn ready_tasks(state: &State, workload: WorkloadId) -> Vec<ReadyTask> {
+/// The tasks of all versions that are not stopping, without a Service's sidecars and actions.
+fn instances(state: &State, workload: WorkloadId) -> impl Iterator<Item = TaskRef<'_>> {
     state
         .live_tasks_of(workload)
-        .filter(|it| it.state() == TaskState::Running && it.is_ready() && it.stop().is_none())
-        .filter(|it| it.template() == 0 || it.object().kind != "Service")
+        .filter(|it| it.stop().is_none() && (it.template() == 0 || it.object().kind != "Service"))
+}
+
+fn ready_tasks(state: &State, workload: WorkloadId) -> Vec<ReadyTask> {
+    instances(state, workload)
+        .filter(|it| it.state() == TaskState::Running && it.is_ready())
         .map(|it| ReadyTask {
             id: it.id(),
             agent: it.agent(),

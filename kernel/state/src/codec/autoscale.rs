@@ -11,7 +11,7 @@ numbers!(ScaleMetric, "autoscaling metric" {
     0 = Cpu, 1 = Concurrency, 2 = RequestsPerSecond, 3 = Query,
 });
 numbers!(ScaleReason, "reason for scaling" {
-    0 = Load, 1 = Burst, 2 = Activation, 3 = Idle, 4 = Bounds,
+    0 = Load, 1 = Burst, 2 = Activation, 3 = Idle, 4 = Bounds, 5 = Unreachable,
 });
 
 form!(Autoscale {
