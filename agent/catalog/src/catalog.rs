@@ -138,9 +138,7 @@ impl Catalog {
         }
         for name in &changed.services {
             state.contents.elect(name, state.claims.get(name));
-            self.0
-                .load
-                .update(name, || state.contents.is_autoscaled(name));
+            self.0.load.update(name, || state.contents.pacing(name));
         }
         state.announce(&changed);
         drop(guard);
@@ -155,7 +153,7 @@ impl Catalog {
     /// Returns the meter of a service, which need not exist.
     pub fn meter(&self, name: &ScopedName) -> Arc<ServiceMeter> {
         let state = self.read();
-        self.0.load.meter(name, state.contents.is_autoscaled(name))
+        self.0.load.meter(name, state.contents.pacing(name))
     }
 
     /// Returns whether a service is autoscaled, and network policy will let the caller reach the

@@ -7,6 +7,7 @@ use std::sync::Arc;
 
 use kelson_model::discovery::{Change, ScopedName, Subset};
 use kelson_model::id::TaskId;
+use kelson_model::load::Pacing;
 use kelson_model::object::Namespace;
 use kelson_model::route::RouteSpec;
 
@@ -36,9 +37,9 @@ impl Contents {
         self.find(name.namespace.as_str(), &name.name)
     }
 
-    pub(crate) fn is_autoscaled(&self, name: &ScopedName) -> bool {
-        self.get(name)
-            .is_some_and(|it| it.service.autoscaled.is_some())
+    /// Absent unless the service is autoscaled.
+    pub(crate) fn pacing(&self, name: &ScopedName) -> Option<Pacing> {
+        Some(self.get(name)?.service.autoscaled.as_ref()?.pacing)
     }
 
     fn get_mut(&mut self, name: &ScopedName) -> Option<&mut Arc<Entry>> {

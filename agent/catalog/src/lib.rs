@@ -22,7 +22,9 @@ pub use catalog::{Catalog, Lookup, Snapshot};
 pub use ejections::{Ejection, Ejections, is_overloaded, retain_best};
 pub use entry::Entry;
 pub use hold_policy::Caller;
-pub use load::{Held, HoldLimits, InFlight, LoadMeters, ServiceMeter};
+pub use load::{
+    Held, HoldLimits, HoldQueue, InFlight, LoadMeters, ServiceMeter, Ticket, Unreleased,
+};
 pub use policy::PolicyKey;
 pub use roles::{KnownClaim, KnownClaims};
 pub use task_network::{TaskNetwork, TunnelState};

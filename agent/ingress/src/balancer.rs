@@ -6,7 +6,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicUsize};
 
 use arc_swap::{ArcSwap, ArcSwapOption};
-use kelson_agent_catalog::ServiceMeter;
+use kelson_agent_catalog::{HoldQueue, ServiceMeter};
 use kelson_model::discovery::ScopedName;
 use kelson_model::id::TaskId;
 use kelson_model::object::{Namespace, ObjectKey};
@@ -68,6 +68,7 @@ pub(crate) struct Upstream {
     /// Whether a held request has timed out since it last had an endpoint.
     pub(crate) is_stalled: AtomicBool,
     pub(crate) changed: Notify,
+    pub(crate) queue: Arc<HoldQueue>,
 }
 
 impl Upstream {
@@ -86,6 +87,7 @@ impl Upstream {
             scales_to_zero: AtomicBool::default(),
             is_stalled: AtomicBool::default(),
             changed: Notify::new(),
+            queue: Arc::default(),
         }
     }
 
@@ -109,6 +111,18 @@ impl Upstream {
 
     pub(crate) fn backends(&self) -> Arc<Vec<Arc<Backend>>> {
         self.backends.load_full()
+    }
+
+    /// The backends for a held request, or `None` if there is neither one nor a reason to wait.
+    pub(crate) fn candidates(&self) -> Option<Vec<(TaskId, Arc<Backend>)>> {
+        let backends = self.backends.load();
+        let healthy = backends.iter().filter(|it| !it.is_ejected());
+        let mut all = Vec::from_iter(healthy.map(|it| (it.task, Arc::clone(it))));
+        if all.is_empty() {
+            // In turn, because one that refuses connections is always the least busy.
+            all.extend(self.next(&|_| true).map(|it| (it.task, it)));
+        }
+        (self.holds() || !all.is_empty()).then_some(all)
     }
 
     /// Sets the endpoints and their generations, and closes the idle connections of removed ones.
@@ -242,6 +256,14 @@ impl Balancer {
     pub(crate) fn holder_of(&self, backend: &Backend) -> Option<&Upstream> {
         let mut upstreams = self.targets.iter().map(|it| &*it.1);
         upstreams.find(|it| it.holds() && Arc::ptr_eq(&it.meter, &backend.meter))
+    }
+
+    /// The upstream of a backend, if its queue has requests that must not be overtaken.
+    pub(crate) fn pacer_of(&self, backend: &Arc<Backend>) -> Option<&Upstream> {
+        let mut upstreams = self.targets.iter().map(|it| &*it.1);
+        upstreams.find(|it| {
+            it.queue.is_pacing() && it.backends.load().iter().any(|it| Arc::ptr_eq(it, backend))
+        })
     }
 
     /// Prefers backends that are neither ejected nor `tried`, but uses any rather than none.

@@ -1,5 +1,5 @@
 //! Finds the backend for each attempt of a request or connection. For an autoscaled service, it
-//! also counts the request, and holds it until there is an endpoint.
+//! also counts the request, and holds it until an endpoint has capacity.
 //!
 //! *Assumes*: the Route has admitted the request. *Guarantees*: its body is not read while it is
 //! held. If the wait fails, it goes to any other backend of its rule.
@@ -8,9 +8,9 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
-use kelson_agent_catalog::{Held, HoldLimits, InFlight, ServiceMeter};
+use kelson_agent_catalog::{Held, HoldLimits, InFlight, ServiceMeter, Ticket, Unreleased};
 use kelson_model::id::TaskId;
-use tokio::time::{Instant, timeout};
+use tokio::time::{Instant, sleep, timeout};
 
 use crate::backend_health::Backend;
 use crate::balancer::{Balancer, Pick, Upstream};
@@ -32,7 +32,7 @@ pub(crate) struct Dispatch<'a> {
     /// The upstream of the last attempt, if that could not connect and requests can wait for it.
     refusing: Option<&'a Upstream>,
     first_refusal: Option<Instant>,
-    held: Option<Box<Held>>,
+    held: Option<Box<(Held, Ticket)>>,
     in_flight: Option<InFlight>,
 }
 
@@ -68,24 +68,35 @@ impl<'a> Dispatch<'a> {
             .filter(|it| !it.is_ejected())
             .cloned()
             .map(Pick::Backend);
+        // The queue knows neither a session's task nor those that have failed this request.
+        let is_paced = preferred.is_none() && self.attempts == 0;
         let picked = preferred.or_else(|| self.balancer.pick_or_hold(&self.tried));
-        let backend = match (picked.ok_or(Rejection::NoEndpoint)?, self.refusing.take()) {
-            (Pick::Backend(it), None) => it,
-            (Pick::Backend(it), _) if !it.is_ejected() => it,
-            (Pick::Backend(_), Some(upstream)) | (Pick::Idle(upstream), _) => {
-                // Boxed to keep the future of the common case small.
-                let released = Box::pin(self.hold(upstream, size)).await;
-                released.or_else(|rejection| {
-                    self.held = None;
-                    self.balancer
-                        .pick(&self.tried)
-                        .filter(|it| !it.is_ejected())
-                        .ok_or(rejection)
-                })?
+        let refusing = self.refusing.take();
+        let upstream = match picked.ok_or(Rejection::NoEndpoint)? {
+            Pick::Idle(upstream) => upstream,
+            Pick::Backend(backend) => {
+                let holder = refusing
+                    .filter(|it| {
+                        backend.is_ejected()
+                            || self.held.is_some() && Arc::ptr_eq(&it.meter, &backend.meter)
+                    })
+                    .or_else(|| self.balancer.pacer_of(&backend).filter(|_| is_paced));
+                match holder {
+                    Some(upstream) => upstream,
+                    None => return Ok(self.assign(backend)),
+                }
             }
         };
-        self.count(&backend.meter, Some(backend.task));
-        Ok(backend)
+        // Boxed to keep the future of the common case small.
+        let released = Box::pin(self.hold(upstream, size)).await;
+        released.or_else(|rejection| {
+            self.held = None;
+            let other = self
+                .balancer
+                .pick(&self.tried)
+                .filter(|it| !it.is_ejected());
+            Ok(self.assign(other.ok_or(rejection)?))
+        })
     }
 
     /// Records that the backend has accepted a connection, which ends the hold.
@@ -116,6 +127,11 @@ impl<'a> Dispatch<'a> {
         self.in_flight
     }
 
+    fn assign(&mut self, backend: Arc<Backend>) -> Arc<Backend> {
+        self.count(&backend.meter, Some(backend.task));
+        backend
+    }
+
     fn count(&mut self, meter: &Arc<ServiceMeter>, task: Option<TaskId>) {
         match &mut self.in_flight {
             Some(counted) if Arc::ptr_eq(counted.meter(), meter) => counted.assign(task),
@@ -132,38 +148,47 @@ impl<'a> Dispatch<'a> {
         size: Size<'_>,
     ) -> Result<Arc<Backend>, Rejection> {
         self.count(&upstream.meter, None);
-        let held = self
-            .held
-            .take()
-            .or_else(|| upstream.meter.hold(*self.limits).map(Box::new));
-        let held = self.held.insert(held.ok_or(Rejection::HoldOverflow)?);
-        let mut pause = self
-            .first_refusal
-            .and_then(|it| self.limits.retry_delay(it));
-        loop {
-            let changed = upstream.changed.notified();
-            if pause.is_none() {
-                if let Some(backend) = upstream
-                    .next(&|it| !it.is_ejected())
-                    .or_else(|| upstream.next(&|_| true))
-                {
-                    return Ok(backend);
-                }
-                self.first_refusal = None;
-            }
-            if !upstream.holds() {
-                return Err(Rejection::NoEndpoint);
-            }
-            if !held.grow_to(size()) {
-                return Err(Rejection::HoldOverflow);
-            }
-            if held
-                .wait(timeout(pause.take().unwrap_or(SIZE_CHECK), changed))
-                .await
-                .is_none()
+        let request = self.in_flight.as_mut().ok_or(Rejection::NoEndpoint)?;
+        let held = self.held.take().or_else(|| {
+            let held = upstream.meter.hold(*self.limits)?;
+            let ticket = upstream.queue.join(&held);
+            Some(Box::new((held, ticket)))
+        });
+        let (held, ticket) = &mut **self.held.insert(held.ok_or(Rejection::HoldOverflow)?);
+        let changed = || upstream.changed.notified();
+        let released = async {
+            if let Some(pause) = self
+                .first_refusal
+                .and_then(|it| self.limits.retry_delay(it))
             {
+                let _is_due = timeout(pause, changed()).await;
+            }
+            self.first_refusal
+                .take_if(|_| upstream.backends().is_empty());
+            ticket
+                .release(request, changed, || upstream.candidates())
+                .await
+        };
+        let overflowed = async {
+            while held.grow_to(size()) {
+                sleep(SIZE_CHECK).await;
+            }
+        };
+        let released = tokio::select! {
+            biased;
+            released = released => released,
+            () = overflowed => return Err(Rejection::HoldOverflow),
+        };
+        match released {
+            Ok((task, backend)) => {
+                // Each new task gets its own time to start listening.
+                self.first_refusal.take_if(|_| !self.tried.contains(&task));
+                Ok(backend)
+            }
+            Err(Unreleased::NotHolding) => Err(Rejection::NoEndpoint),
+            Err(Unreleased::TimedOut) => {
                 upstream.is_stalled.store(true, Relaxed);
-                return Err(Rejection::HoldTimeout);
+                Err(Rejection::HoldTimeout)
             }
         }
     }

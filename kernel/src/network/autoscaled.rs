@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use kelson_model::load::Autoscaled;
+use kelson_model::load::{Autoscaled, Pacing};
 use kelson_model::object::Health;
 use kelson_model::policy::Policy;
 use kelson_model::policy_check::TaskPort;
@@ -14,6 +14,16 @@ use kelson_state::object::Object;
 pub(super) fn minimum(object: &Object) -> Option<u32> {
     let policy = &object.scale.as_ref()?.policy;
     policy.uses_traffic().then_some(policy.min)
+}
+
+/// Without a concurrency target, a task gets the requests of one second.
+pub(super) fn pacing(object: &Object) -> Option<Pacing> {
+    let policy = &object.scale.as_ref()?.policy;
+    let target = policy.concurrency.or(policy.requests_per_second)?;
+    Some(Pacing {
+        per_task: target.div_ceil(1000),
+        max_tasks: policy.max,
+    })
 }
 
 /// Whether it serves without a ready task, because a request starts one of a proven version.
@@ -70,5 +80,6 @@ pub(super) fn describe(state: &State, object: &Object) -> Option<Box<Autoscaled>
         has_task_addresses: state.has_task_addresses()
             && generation.templates.first()?.has_private_network(),
         policies: policies.collect(),
+        pacing: pacing(object)?,
     }))
 }

@@ -23,6 +23,8 @@ pub struct HoldLimits {
     /// How long each waits for a ready endpoint to accept connections. A task without a readiness
     /// check is ready before it listens.
     pub refusal: Duration,
+    /// How long pacing waits for another endpoint, beyond twice the time that the first one took.
+    pub patience: Duration,
 }
 
 impl Default for HoldLimits {
@@ -32,6 +34,7 @@ impl Default for HoldLimits {
             bytes: 128 << 20,
             time: Duration::from_secs(30),
             refusal: Duration::from_secs(5),
+            patience: Duration::from_secs(2),
         }
     }
 }
@@ -59,9 +62,9 @@ pub(super) struct HoldTotals {
 #[derive(Debug)]
 pub struct Held {
     meter: Arc<ServiceMeter>,
-    totals: Arc<HoldTotals>,
-    limits: HoldLimits,
-    deadline: Instant,
+    pub(super) totals: Arc<HoldTotals>,
+    pub(super) limits: HoldLimits,
+    pub(super) deadline: Instant,
     count: u64,
     bytes: u64,
 }

@@ -7,7 +7,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 
 use kelson_model::discovery::ScopedName;
 use kelson_model::id::TaskId;
-use kelson_model::load::{Load, ServiceLoad};
+use kelson_model::load::{Load, Pacing, ServiceLoad};
 use tokio::sync::Notify;
 use tokio::sync::futures::Notified;
 use tokio::time::Instant;
@@ -27,6 +27,8 @@ pub struct ServiceMeter {
     pub(super) node: Weak<LoadMeters>,
     is_autoscaled: AtomicBool,
     changed: Notify,
+    /// Announces that a request has left its task while others are held.
+    pub(super) freed: Notify,
     counts: Mutex<Counts>,
 }
 
@@ -36,6 +38,9 @@ pub(super) struct Counts {
     tasks: BTreeMap<TaskId, Gauge>,
     pub(super) held: u64,
     pub(super) held_bytes: u64,
+    pub(super) pacing: Pacing,
+    /// The requests that have ended at a task.
+    pub(super) completed: u64,
     /// Whether the next report will read it.
     is_listed: bool,
 }
@@ -76,6 +81,10 @@ impl Gauge {
 }
 
 impl Counts {
+    pub(super) fn in_flight_at(&self, task: TaskId) -> u64 {
+        self.tasks.get(&task).map_or(0, |it| it.load.in_flight)
+    }
+
     fn leave(&mut self, now: Instant, task: Option<TaskId>, count: u64) {
         if let Some(task) = task
             && let Some(gauge) = self.tasks.get_mut(&task)
@@ -95,13 +104,17 @@ impl Counts {
 }
 
 impl ServiceMeter {
-    pub(super) fn new(name: ScopedName, node: Weak<LoadMeters>, is_autoscaled: bool) -> Self {
+    pub(super) fn new(name: ScopedName, node: Weak<LoadMeters>, pacing: Option<Pacing>) -> Self {
         Self {
             name,
             node,
-            is_autoscaled: is_autoscaled.into(),
+            is_autoscaled: pacing.is_some().into(),
             changed: Notify::new(),
-            counts: Mutex::default(),
+            freed: Notify::new(),
+            counts: Mutex::new(Counts {
+                pacing: pacing.unwrap_or_default(),
+                ..Counts::default()
+            }),
         }
     }
 
@@ -127,7 +140,9 @@ impl ServiceMeter {
 
     /// Counts a new request.
     pub fn begin(self: &Arc<Self>, task: Option<TaskId>) -> InFlight {
-        self.sample(task, 1, 1)
+        let mut request = self.sample(task, 1, 1);
+        request.is_sample = false;
+        request
     }
 
     /// Counts requests that were observed elsewhere.
@@ -145,6 +160,7 @@ impl ServiceMeter {
             meter: Arc::clone(self),
             task,
             count: in_flight,
+            is_sample: true,
         }
     }
 
@@ -161,8 +177,10 @@ impl ServiceMeter {
     }
 
     /// Records a change of its service.
-    pub(super) fn update(self: &Arc<Self>, is_autoscaled: bool) {
+    pub(super) fn update(self: &Arc<Self>, pacing: Option<Pacing>) {
         let mut counts = lock(&self.counts);
+        counts.pacing = pacing.unwrap_or_default();
+        let is_autoscaled = pacing.is_some();
         let is_new = !self.is_autoscaled.swap(is_autoscaled, Relaxed) && is_autoscaled;
         // The sums so far belong to no window.
         let has_connections = is_new && counts.take(Instant::now()).0.in_flight > 0;
@@ -196,6 +214,8 @@ pub struct InFlight {
     meter: Arc<ServiceMeter>,
     task: Option<TaskId>,
     count: u64,
+    /// Whether its requests can outlast it.
+    is_sample: bool,
 }
 
 impl InFlight {
@@ -207,7 +227,8 @@ impl InFlight {
     /// Moves them to another task of the service, or to none.
     pub fn assign(&mut self, task: Option<TaskId>) {
         let (mut counts, now) = (self.meter.edit(), Instant::now());
-        counts.leave(now, replace(&mut self.task, task), self.count);
+        self.leave(&mut counts, now);
+        self.task = task;
         if let Some(task) = task {
             counts
                 .tasks
@@ -216,12 +237,20 @@ impl InFlight {
                 .add(now, self.count, self.count);
         }
     }
+
+    fn leave(&self, counts: &mut Counts, now: Instant) {
+        counts.leave(now, self.task, self.count);
+        if counts.held > 0 && self.task.is_some() {
+            self.meter.freed.notify_waiters();
+        }
+    }
 }
 
 impl Drop for InFlight {
     fn drop(&mut self) {
         let (mut counts, now) = (lock(&self.meter.counts), Instant::now());
         counts.total.at(now).in_flight -= self.count;
-        counts.leave(now, self.task, self.count);
+        counts.completed += u64::from(self.task.is_some() && !self.is_sample);
+        self.leave(&mut counts, now);
     }
 }

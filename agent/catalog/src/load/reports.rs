@@ -7,7 +7,8 @@ use std::time::Duration;
 
 use kelson_model::discovery::ScopedName;
 use kelson_model::load::{
-    LoadReport, MAX_REPORTED_SERVICES, MAX_REPORTED_TASKS, MAX_WINDOW, REPORT_INTERVAL, ServiceLoad,
+    LoadReport, MAX_REPORTED_SERVICES, MAX_REPORTED_TASKS, MAX_WINDOW, Pacing, REPORT_INTERVAL,
+    ServiceLoad,
 };
 use tokio::sync::Notify;
 use tokio::time::{Instant, timeout_at};
@@ -51,7 +52,7 @@ impl LoadMeters {
     pub(crate) fn meter(
         self: &Arc<Self>,
         name: &ScopedName,
-        is_autoscaled: bool,
+        pacing: Option<Pacing>,
     ) -> Arc<ServiceMeter> {
         let mut meters = lock(&self.meters);
         if let Some(known) = meters.get(name).and_then(Weak::upgrade) {
@@ -63,15 +64,15 @@ impl LoadMeters {
         let meter = Arc::new(ServiceMeter::new(
             name.clone(),
             Arc::downgrade(self),
-            is_autoscaled,
+            pacing,
         ));
         meters.insert(name.clone(), Arc::downgrade(&meter));
         meter
     }
 
-    pub(crate) fn update(&self, name: &ScopedName, is_autoscaled: impl FnOnce() -> bool) {
+    pub(crate) fn update(&self, name: &ScopedName, pacing: impl FnOnce() -> Option<Pacing>) {
         if let Some(meter) = lock(&self.meters).get(name).and_then(Weak::upgrade) {
-            meter.update(is_autoscaled());
+            meter.update(pacing());
         }
     }
 

@@ -6,6 +6,7 @@ mod balancing;
 mod conformance;
 mod connections;
 mod filters;
+mod pacing;
 mod protocols;
 mod routing;
 mod scale_to_zero;

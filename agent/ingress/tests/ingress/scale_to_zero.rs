@@ -32,11 +32,14 @@ fn protected(endpoints: &[SocketAddr], peer: Value) -> Vec<Change> {
     changes
 }
 
-fn autoscaled(endpoints: &[SocketAddr]) -> Vec<Change> {
+pub(crate) fn autoscaled(endpoints: &[SocketAddr]) -> Vec<Change> {
     protected(endpoints, json!({"ingress": true}))
 }
 
-async fn reported(proxy: &Proxy, is_match: impl Fn(&ServiceLoad) -> bool) -> ServiceLoad {
+pub(crate) async fn reported(
+    proxy: &Proxy,
+    is_match: impl Fn(&ServiceLoad) -> bool,
+) -> ServiceLoad {
     soon(async {
         loop {
             let mut report = proxy.catalog.load().next_report().await;

@@ -6,6 +6,9 @@
 //! *Guarantees*: a released connection is like any other: it keeps its source address, passes
 //! network policy and does not depend on this process. If this process exits first, the client's
 //! own retransmission reaches the next one.
+//!
+//! *Caveats*: the release is not paced. The table picks the backend, and translates a client's
+//! retransmission as soon as it has one.
 
 use std::collections::{HashMap, HashSet};
 use std::io::ErrorKind;

@@ -120,6 +120,7 @@ impl Relay {
                         lost: self.lost.clone(),
                         catalog: frontends.catalog.clone(),
                         meter: frontends.catalog.meter(owner),
+                        queue: Arc::default(),
                     }),
                     quota,
                 ));

@@ -1,10 +1,14 @@
 //! Counts the relayed connections of a frontend, and holds them for an autoscaled service.
 
+use std::collections::BTreeMap;
 use std::io;
 use std::net::SocketAddrV4;
 use std::sync::Arc;
 
-use kelson_agent_catalog::{Caller, Catalog, Ejections, Entry, HoldLimits, InFlight, ServiceMeter};
+use kelson_agent_catalog::{
+    Caller, Catalog, Ejections, Entry, Held, HoldLimits, HoldQueue, InFlight, ServiceMeter,
+    Unreleased,
+};
 use kelson_model::id::TaskId;
 use kelson_model::template::Protocol;
 use socket2::Socket;
@@ -26,6 +30,7 @@ pub(crate) struct ServicePort {
     pub(super) lost: broadcast::Sender<Arc<Lost>>,
     pub(super) catalog: Catalog,
     pub(super) meter: Arc<ServiceMeter>,
+    pub(super) queue: Arc<HoldQueue>,
 }
 
 impl ServicePort {
@@ -35,44 +40,50 @@ impl ServicePort {
         turn: usize,
         open: impl Fn() -> io::Result<Socket>,
     ) -> io::Result<((SocketAddrV4, TcpStream), InFlight)> {
-        let connected = connect(backends, turn, &open).await;
-        if connected.is_ok() || self.holder().is_none() {
-            let (peer, stream) = connected?;
-            return Ok(((peer, stream), self.meter.begin(self.task_at(peer))));
-        }
-        let (mut in_flight, limits) = (self.meter.begin(None), HoldLimits::default());
-        let held = self
-            .meter
-            .hold(limits)
-            .ok_or(io::ErrorKind::QuotaExceeded)?;
-        let released = Box::pin(held.wait(self.connect_when_ready(limits, turn, &open))).await;
-        let (peer, stream) = released.ok_or(io::ErrorKind::TimedOut)??;
-        in_flight.assign(self.task_at(peer));
-        Ok(((peer, stream), in_flight))
+        let limits = HoldLimits::default();
+        let hold = || self.holder().and_then(|_| self.meter.hold(limits));
+        let held = match self.queue.is_pacing().then(hold) {
+            Some(Some(held)) => held,
+            queued => match connect(backends, turn, &open).await {
+                Ok((peer, stream)) => {
+                    return Ok(((peer, stream), self.meter.begin(self.task_at(peer))));
+                }
+                Err(error) => queued.unwrap_or_else(hold).ok_or(error)?,
+            },
+        };
+        Box::pin(self.connect_when_released(held, limits, &open)).await
     }
 
     /// It reads the catalog, because the listeners of a draining proxy are not updated.
-    async fn connect_when_ready(
+    async fn connect_when_released(
         &self,
+        held: Held,
         limits: HoldLimits,
-        turn: usize,
         open: impl Fn() -> io::Result<Socket>,
-    ) -> io::Result<(SocketAddrV4, TcpStream)> {
-        let mut ready_since = Instant::now();
+    ) -> io::Result<((SocketAddrV4, TcpStream), InFlight)> {
+        let (ticket, mut in_flight) = (self.queue.join(&held), self.meter.begin(None));
+        let endpoints = || self.holder().map(|it| self.backends(&it));
+        let mut first_attempts = BTreeMap::new();
         loop {
-            let changed = self.meter.changed();
-            let backends = self
-                .holder()
-                .map(|it| self.backends(&it))
-                .ok_or(io::ErrorKind::ConnectionRefused)?;
-            if backends.is_empty() {
-                changed.await;
-                ready_since = Instant::now();
-                continue;
-            }
-            match connect(watch::channel(backends).1, turn, &open).await {
-                Ok(connected) => return Ok(connected),
-                Err(error) => sleep(limits.retry_delay(ready_since).ok_or(error)?).await,
+            let released = ticket.release(&mut in_flight, || self.meter.changed(), endpoints);
+            let (task, chosen) = released.await.map_err(|it| match it {
+                Unreleased::NotHolding => io::ErrorKind::ConnectionRefused,
+                Unreleased::TimedOut => io::ErrorKind::TimedOut,
+            })?;
+            let since = *first_attempts.entry(task).or_insert_with(Instant::now);
+            let all = Vec::from_iter(endpoints().into_iter().flatten().map(|it| it.1));
+            let turn = all.iter().position(|it| *it == chosen).unwrap_or(0);
+            match connect(watch::channel(all).1, turn, &open).await {
+                Ok((peer, stream)) => {
+                    if peer != chosen {
+                        in_flight.assign(self.task_at(peer));
+                    }
+                    return Ok(((peer, stream), in_flight));
+                }
+                Err(error) => {
+                    in_flight.assign(None);
+                    sleep(limits.retry_delay(since).ok_or(error)?).await;
+                }
             }
         }
     }
@@ -91,7 +102,7 @@ impl ServicePort {
         })
     }
 
-    fn backends(&self, entry: &Entry) -> Vec<SocketAddrV4> {
+    fn backends(&self, entry: &Entry) -> Vec<(TaskId, SocketAddrV4)> {
         let (network, dialed) = (
             self.catalog.network(),
             (Protocol::Tcp, Some(self.frontend.address.port())),
@@ -101,7 +112,7 @@ impl ServicePort {
                 .ports
                 .iter()
                 .find(|it| (it.protocol, it.service_port) == dialed)?;
-            backend(network.target(endpoint, port)?)
+            Some((endpoint.task, backend(network.target(endpoint, port)?)?))
         }))
     }
 

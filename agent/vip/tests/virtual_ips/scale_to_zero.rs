@@ -169,3 +169,27 @@ fn only_a_container_that_policy_allows_is_held_and_it_keeps_its_address() {
     });
     proxy.runtime.block_on(proxy.ips.remove());
 }
+
+#[test]
+fn the_relay_divides_held_connections_among_the_tasks_that_start_for_them() {
+    if !containers::enter() {
+        return;
+    }
+    containers::hide_nft().unwrap();
+    (1..=2).for_each(|tag| serve(8000 + u16::from(tag), tag));
+    let (proxy, mut service) = (Proxy::new(LOCAL, WEB), autoscaled(None));
+    if let Change::PutService(it) = &mut service {
+        let pacing = &mut it.autoscaled.as_mut().unwrap().pacing;
+        (pacing.per_task, pacing.max_tasks) = (1, 2);
+    }
+    proxy.apply([service]);
+    let clients = [(); 4].map(|()| thread::spawn(|| dial(WEB, 80).unwrap()));
+    for (held, port) in [(4, 8001), (3, 8002)] {
+        await_load(&proxy, |it| (it.held, it.total.in_flight) == (held, 4));
+        proxy.apply([endpoint(WEB, (LOCAL, port), true)]);
+    }
+    let mut tags = clients.map(|it| it.join().unwrap()).map(|it| it.0);
+    tags.sort_unstable();
+    assert_eq!(tags, [1, 1, 2, 2]);
+    proxy.runtime.block_on(proxy.ips.remove());
+}

@@ -35,6 +35,18 @@ pub struct Autoscaled {
     /// The inbound allow lists of its tasks.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub policies: Vec<(Owner, Policy)>,
+    /// How held requests are divided among its new tasks.
+    pub pacing: Pacing,
+}
+
+/// The part of an autoscaling policy that paces held requests. The default releases all at once.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub struct Pacing {
+    /// The requests in flight that a task gets while further tasks are expected.
+    pub per_task: u64,
+    /// The highest count.
+    pub max_tasks: u32,
 }
 
 /// What one proxy has measured since its previous report.

@@ -382,6 +382,7 @@ fn has_service_changed(old: &State, new: &State, key: &ObjectKey) -> bool {
             object.workload,
             object.is_removed,
             autoscaled::minimum(object).map(|it| (it, object.target_generation().map(Arc::as_ptr))),
+            autoscaled::pacing(object),
             object.history.last().map(Arc::as_ptr),
             kelson_state::endpoints::standby_of(state, object).map(<[u8]>::to_vec),
         ))
