@@ -5,6 +5,7 @@
 use kelson_model::id::AgentId;
 use kelson_model::request::{DrainAgent, Request};
 use kelson_simulator::object;
+use kelson_state::command::{Command, SetClusterVersion};
 use kelson_state::report::object_status;
 use serde_json::{Value, json};
 
@@ -214,4 +215,38 @@ fn a_preview_names_an_update_that_cannot_be_placed() {
         Vec::from_iter(preview.waiting.iter().map(|it| &it.reason)),
         ["Unplaceable"]
     );
+}
+
+#[test]
+fn a_preview_names_the_step_at_which_it_stops() {
+    for (step, expected) in [
+        (
+            json!({"share": 1, "analysis": {}}),
+            "compares its error rate",
+        ),
+        (json!({"share": 1}), "kelson rollout promote"),
+        (json!({"share": 1, "soak": "2h"}), "must stay healthy"),
+        (json!({"share": 1, "gates": ["smoke"]}), "its gate smoke"),
+        (json!({"share": 1, "soak": "1m"}), ""),
+    ] {
+        let version = |command| {
+            json!({"instances": 2, "run": {"command": command}, "ports": [{"name": "http"}],
+                "actions": [{"name": "smoke", "run": {"command": "smoke"}, "timeout": "2h"}],
+                "update": {"steps": [step]}})
+        };
+        let mut world = World::new(Way::Warm, 1);
+        let upgrade = Command::SetClusterVersion(SetClusterVersion { version: 4 });
+        world.cluster.apply(upgrade);
+        deploy(&mut world, WEB, &version("one"));
+        // The second preview ends in the same status as the rollout that it supersedes.
+        for next in ["two", "three"].map(version) {
+            let spec = world.judge("Service", &next).unwrap();
+            let update = object("Service", "default", "web", spec).unwrap();
+            let preview = world.cluster.preview(vec![update], Vec::new()).unwrap();
+            let lines: String = preview.unfinished_rollouts().collect();
+            assert!(lines.contains(expected), "{step}: {lines}");
+            assert_eq!(lines.is_empty(), expected.is_empty(), "{step}: {lines}");
+            world.commit(&[(WEB, &next)]);
+        }
+    }
 }

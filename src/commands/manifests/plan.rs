@@ -388,6 +388,10 @@ fn preview_lines(preview: &Preview, plan: &CorePlan, palette: Palette) -> String
     if preview.truncated {
         text.push_str("  and more steps\n");
     }
+    for line in preview.unfinished_rollouts() {
+        text.push_str(&palette.paint(Tint::Warn, &sanitize(&line)));
+        text.push('\n');
+    }
     let cuts = preview
         .cut_connections
         .iter()
@@ -475,6 +479,19 @@ step 2, after new tasks are healthy and stopped tasks have exited:
   - stop shop/web.0 (replaced)
 waits Service shop/web: NoRoom: no agent has 4 cpus
 "
+        );
+    }
+
+    #[test]
+    fn a_rollout_that_stops_at_a_step_is_named() {
+        let status = json!({"workload": {"kind": "Service", "namespace": "shop", "name": "web"},
+            "health": "Suspended", "rollout": "paused", "message": "step 1 of 2 waits"});
+        let preview = json!({"index": 1, "truncated": false, "waiting": [],
+            "steps": [{"step": 1, "launches": [], "stops": [], "statuses": [status]}]});
+        let preview: Preview = serde_json::from_value(preview).unwrap();
+        assert_eq!(
+            preview_lines(&preview, &CorePlan::default(), Palette::plain()),
+            "the preview of Service shop/web stops here: step 1 of 2 waits\n"
         );
     }
 }

@@ -1,5 +1,7 @@
 //! Previews: the effects of a change, as the real schedulers decide them on a fork of the state.
 
+use std::collections::{BTreeMap, BTreeSet};
+
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -185,8 +187,29 @@ impl Preview {
         agents.chain(policies.map(|it| format!("{}: {}: {}", it.object, it.reason, it.message)))
     }
 
+    /// One line for each rollout that the preview cannot follow to its end, such as at a manual
+    /// step or an analysis. Workloads in `waiting` are left out.
+    pub fn unfinished_rollouts(&self) -> impl Iterator<Item = String> {
+        let statuses = self.steps.iter().flat_map(|it| &it.statuses);
+        let mut last = BTreeMap::new();
+        last.extend(statuses.map(|it| (&it.workload, it)));
+        let stops = self.steps.iter().flat_map(|it| &it.stops);
+        let removed = stops.filter(|it| it.reason == StopReason::Removed);
+        let waiting = self.waiting.iter().map(|it| &it.workload);
+        for explained in waiting.chain(removed.map(|it| &it.workload)) {
+            last.remove(explained);
+        }
+        last.into_values()
+            .filter(|it| matches!(it.rollout, RolloutState::Progressing | RolloutState::Paused))
+            // A Job's status describes a run, not a rollout.
+            .filter(|it| it.workload.kind != "Job")
+            .filter(|it| !self.truncated || it.health == Health::Suspended)
+            .map(|it| format!("the preview of {} stops here: {}", it.workload, it.message))
+    }
+
     /// Removes the effects that also occur without the change. Launches are compared regardless of
-    /// their agent.
+    /// their agent. Once a workload's status differs, its later ones stay, so that the last is
+    /// its final status.
     pub fn subtract(&mut self, without: &Preview) {
         let mut launches: Vec<(&ObjectKey, &str, u64)> = Vec::new();
         let mut stops: Vec<&StopOf> = Vec::new();
@@ -202,13 +225,18 @@ impl Preview {
             .flat_map(|step| &step.statuses)
             .collect();
         statuses.sort_unstable();
+        let mut changed = BTreeSet::new();
         for step in &mut self.steps {
             step.launches
                 .retain(|launch| launches.binary_search(&launch.identity()).is_err());
             step.stops
                 .retain(|stop| stops.binary_search(&stop).is_err());
-            step.statuses
-                .retain(|status| statuses.binary_search(&status).is_err());
+            step.statuses.retain(|status| {
+                if statuses.binary_search(&status).is_err() {
+                    changed.insert(status.workload.clone());
+                }
+                changed.contains(&status.workload)
+            });
         }
         self.steps.retain(|step| {
             !(step.launches.is_empty() && step.stops.is_empty() && step.statuses.is_empty())

@@ -91,6 +91,11 @@ pub(super) fn sections(review: Review<'_>) -> Vec<Section<'_>> {
             task_entries(review, preview),
             |it| it,
         ));
+        sections.push(section(
+            "Unfinished rollouts",
+            preview.unfinished_rollouts(),
+            |it| vec![format!("# {it}")],
+        ));
     }
     sections.retain(|section| section.count > 0);
     sections
