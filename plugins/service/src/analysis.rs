@@ -46,8 +46,8 @@ pub(crate) fn parse_ppm(text: &str) -> Option<u32> {
     ppm.filter(|_| decimals.len() <= 2)
 }
 
-/// Checks the tolerances, and that each analysis has two versions with traffic to compare. `max`
-/// is the autoscaler's upper bound.
+/// Checks the tolerances, that each analysis has two versions with traffic to compare, and that
+/// each canary fits within `max`, the autoscaler's upper bound.
 pub(crate) fn check(spec: &Manifest, max: Option<u64>, problems: &mut Vec<Problem>) {
     let is_zero = |amount| matches!(amount, Amount::Count(0) | Amount::Percent(0));
     let is_exclusive = spec.template.has_volumes
@@ -58,6 +58,12 @@ pub(crate) fn check(spec: &Manifest, max: Option<u64>, problems: &mut Vec<Proble
     let mut is_replaced = false;
     for (place, step) in spec.update.steps.iter().enumerate() {
         is_replaced |= step.share == Amount::Percent(100) && !step.keep_old;
+        let is_split = step.is_partial() && !is_zero(step.share) && !step.keep_old;
+        if max == Some(1) && (is_split || step.analysis.is_some()) {
+            let message = "this step needs an instance of each version, but autoscale.max is 1: \
+                           raise max to 2, or remove the step";
+            problems.push(Problem::new(field!(update.steps[place]), message));
+        }
         let Some(analysis) = &step.analysis else {
             continue;
         };
@@ -89,7 +95,7 @@ pub(crate) fn check(spec: &Manifest, max: Option<u64>, problems: &mut Vec<Proble
             "a share of 0 starts no new task to compare: raise it"
         } else if is_replaced {
             "a share of 100% leaves no old task to compare with: lower it, or add keepOld"
-        } else if is_exclusive && max.unwrap_or(spec.instances.into()) == 1 {
+        } else if is_exclusive && max.is_none() && spec.instances == 1 {
             "with volumes, a fixed port or maxSurge: 0, one instance cannot run both versions: \
              add an instance, or use gates instead"
         } else {

@@ -170,3 +170,27 @@ fn a_step_with_nothing_to_compare_is_rejected() {
         );
     }
 }
+
+#[test]
+fn a_canary_needs_an_autoscale_max_of_two() {
+    for (step, needs_two) in [
+        (json!({"share": 1}), true),
+        (json!({"share": "50%", "analysis": {}}), true),
+        (
+            json!({"share": "100%", "keepOld": true, "analysis": {}}),
+            true,
+        ),
+        (json!({"share": 1, "keepOld": true}), false),
+        (json!({"share": "100%"}), false),
+    ] {
+        for max in [1, 2] {
+            let mut spec: Value = from_str(&spec(1, 1, 0)).unwrap();
+            spec["ports"] = json!([{"name": "http"}]);
+            spec["autoscale"] = json!({"max": max});
+            spec["update"]["steps"] = json!([step]);
+            let problems = crate::validate::problems(&spec);
+            assert_eq!(problems.len(), usize::from(needs_two && max == 1), "{step}");
+            assert!(problems.iter().all(|it| it.message.contains("raise max")));
+        }
+    }
+}
