@@ -3,8 +3,9 @@
 //! *Flow:* the scheduler stores a request in its state. After each step of the history, the leader
 //! reads both versions' requests from the ingress nodes, and reports in a framework call that only
 //! members may make. *Guarantees:* each look starts from the stored request and the nodes' files,
-//! so a new leader loses nothing. The log gets a report only when the finding changes or the sample
-//! doubles. Each node samples both versions, so a verdict needs only the nodes that answer.
+//! so a new leader loses nothing. The log gets a report only when the finding or the number of
+//! requests changes. Each node samples both versions, so a verdict needs only the nodes that
+//! answer.
 
 use std::collections::BTreeSet;
 use std::ops::Range;
@@ -14,6 +15,7 @@ use futures_util::{StreamExt as _, stream};
 use kelson_model::agent::AgentState;
 use kelson_model::id::AgentId;
 use kelson_model::object::ObjectKey;
+use kelson_model::time::WallTime;
 use kelson_proto::v1::StreamFault;
 use kelson_scheduler_api::{MAX_CALLS, SeatId};
 use kelson_state::command::{CallFramework, Command};
@@ -65,7 +67,7 @@ struct Report {
     verdict: Verdict,
     cause: String,
     evidence: String,
-    /// The requests of the version that has fewer.
+    /// The requests of both versions together.
     requests: u64,
 }
 
@@ -106,9 +108,10 @@ fn open_analyses(state: &State, now: u64) -> Vec<Analysis> {
 impl Request {
     /// Whether a report is worth a log entry.
     fn needs(&self, report: &Report) -> bool {
-        let is_new = self.report.as_ref().is_none_or(|last| {
-            last.cause != report.cause || report.requests > last.requests.saturating_mul(2)
-        });
+        let is_new = self
+            .report
+            .as_ref()
+            .is_none_or(|last| last.cause != report.cause || report.requests != last.requests);
         report.verdict == Verdict::Failed || self.is_due && is_new
     }
 }
@@ -191,11 +194,12 @@ impl Analysis {
             0 => String::new(),
             count => format!("; {count} of the ingress nodes did not answer"),
         };
+        let end = WallTime(self.period.end.saturating_mul(1000));
         Report {
             verdict,
             cause,
-            evidence: format!("after {}s, {comparison}{gap}", self.seconds()),
-            requests: comparison.sample_size(),
+            evidence: format!("in the {}s up to {end}, {comparison}{gap}", self.seconds()),
+            requests: comparison.requests(),
         }
     }
 }
@@ -271,4 +275,43 @@ async fn deliver(leader: &LeaderTerm, analysis: &Analysis, report: Report) {
         Err(error) => error.to_string(),
     };
     tracing::info!(%workload, error, "cannot report a canary analysis; will retry");
+}
+
+#[cfg(test)]
+mod tests {
+    #![expect(clippy::unwrap_used, reason = "tests")]
+    use kelson_model::object::Namespace;
+    use kelson_telemetry::Requests;
+
+    use super::*;
+
+    #[test]
+    fn evidence_is_dated_and_reported_again_only_after_new_requests() {
+        let tolerances = json!({"errorRatePpm": 1, "latencyPpm": 1, "minRequests": 100});
+        let request = json!({"id": "", "since": 0, "canary": [2], "baseline": [1],
+            "tolerances": tolerances, "isDue": true});
+        let key = |kind| ObjectKey::new(kind, Namespace::default_namespace(), "web");
+        let mut analysis = Analysis {
+            workload: key("Service"),
+            seat: SeatId {
+                framework: key("Framework"),
+                namespace: Namespace::default_namespace(),
+            },
+            request: serde_json::from_value(request).unwrap(),
+            period: 0..60,
+        };
+        let look = |analysis: &Analysis, counts: [u64; 2]| {
+            let pair = counts.map(|it| Requests {
+                outcomes: vec![it],
+                ..Requests::default()
+            });
+            analysis.evaluate(&Traffic([(0, pair)].into()), &BTreeSet::new())
+        };
+        let first = look(&analysis, [20, 30]);
+        assert!(first.evidence.contains("60s up to 1970-01-01T00:01:00Z"));
+        (analysis.request.report, analysis.period) = (Some(first), 0..600);
+        for (counts, is_needed) in [([20, 30], false), ([21, 30], true), ([20, 31], true)] {
+            assert_eq!(analysis.request.needs(&look(&analysis, counts)), is_needed);
+        }
+    }
 }

@@ -131,6 +131,67 @@ fn without_requests_to_both_versions_there_is_no_verdict() {
     }
 }
 
+/// Requests that all end alike.
+fn constant(count: u64, outcome: Outcome, millis: u64) -> Requests {
+    let mut requests = draw(&mut SipHasher13::new(), (0, 0.0, 0.0));
+    requests.outcomes[outcome as usize] = count;
+    requests.latencies[latency_bucket(millis * 1000)] = count;
+    requests.latency_micros = count * millis * 1000;
+    requests
+}
+
+#[test]
+fn only_a_severe_and_sustained_regression_fails_below_the_minimum() {
+    for (minutes, clients, outcome, millis, expected) in [
+        (3, 4, Outcome::ServerError, 60_000, Finding::MoreErrors),
+        (6, 1, Outcome::Canceled, 60_000, Finding::MoreErrors),
+        (5, 1, Outcome::Canceled, 60_000, Finding::TooFewRequests),
+        (1, 12, Outcome::ServerError, 1, Finding::TooFewRequests),
+        (5, 4, Outcome::Ok, 50_000, Finding::Slower),
+        (20, 4, Outcome::Ok, 500, Finding::TooFewRequests),
+    ] {
+        let pair = [
+            constant(clients, outcome, millis),
+            constant(clients, Outcome::Ok, 1),
+        ];
+        let traffic = Traffic((0..minutes).map(|it| (6 * it, pair.clone())).collect());
+        let comparison = Comparison::new(&traffic);
+        assert_eq!(
+            comparison.finding(DEFAULTS, 60 * minutes),
+            expected,
+            "{comparison}"
+        );
+    }
+}
+
+#[test]
+fn equal_versions_with_little_traffic_stay_inconclusive() {
+    for (canary, baseline, rate) in [(4, 4, 0.05), (4, 4, 0.5), (1, 9, 0.2), (4, 1, 0.8)] {
+        let has_verdict = |seed: &u64| {
+            let mut random = SipHasher13::new_with_keys(*seed, 0);
+            let mut traffic = Traffic::default();
+            (1..25).any(|minute| {
+                let pair = [canary, baseline].map(|it| draw(&mut random, (it, rate, 10_000.0)));
+                traffic.0.insert(minute, pair);
+                Comparison::new(&traffic).finding(DEFAULTS, 60 * minute) != Finding::TooFewRequests
+            })
+        };
+        let verdicts = (0..RUNS).filter(has_verdict).count();
+        assert!(verdicts <= 1, "{verdicts} of {RUNS} at {rate}");
+    }
+}
+
+#[test]
+fn percentiles_are_shown_as_bounds() {
+    let pair = [503, 61_000].map(|it| constant(10, Outcome::Ok, it));
+    let text = Comparison::new(&Traffic([(0, pair)].into())).to_string();
+    assert!(
+        text.contains("mean 503.0 ms, p50 500-1000 ms, p99 500-1000 ms"),
+        "{text}"
+    );
+    assert!(text.ends_with("p99 over 60000 ms"), "{text}");
+}
+
 #[test]
 fn a_node_adds_up_the_generations_of_a_version_within_the_period() {
     let directory = tempfile::tempdir().unwrap();
