@@ -72,3 +72,22 @@ fn a_plan_warns_if_the_count_field_takes_effect_again_or_changes_in_vain() {
     );
     assert_eq!(warnings("{autoscale: {max: 5, cpu: 70%}}"), "");
 }
+
+#[test]
+fn a_number_in_place_of_a_percentage_gets_a_valid_example() {
+    let kinds = kinds(&json!({"tolerance": {"type": "string", "default": "1%"}}));
+    for (spec, example) in [
+        ("{tolerance: 0.05}", "1%"),
+        ("{autoscale: {max: 2, cpu: 70}}", "70%"),
+    ] {
+        let text =
+            format!("apiVersion: kelson/v1\nkind: Pool\nmetadata: {{name: a}}\nspec: {spec}\n");
+        let loaded = load_with(
+            &[("a.yaml", text.as_bytes())],
+            &kinds,
+            &mut ParseCache::default(),
+        );
+        let hints = String::from_iter(loaded.faults.iter().map(|it| &*it.hint));
+        assert_eq!(hints, format!("write a percentage, such as {example}"));
+    }
+}

@@ -81,6 +81,12 @@ pub enum SourceError {
         /// The commit or work tree.
         location: String,
     },
+    /// A file was given in place of a repository or directory.
+    #[error("`{}` is a file; pass the directory that contains the manifests", path.display())]
+    NotADirectory {
+        /// The given path.
+        path: PathBuf,
+    },
     /// A referenced file does not exist.
     #[error("there is no file `{path}` in {location}")]
     NoSuchPath {
@@ -170,6 +176,7 @@ impl SourceError {
             | Self::NoSuchRevision { .. }
             | Self::AmbiguousRevision { .. }
             | Self::NoManifestDirectory { .. }
+            | Self::NotADirectory { .. }
             | Self::NoSuchPath { .. }
             | Self::NoSuchBlob { .. }
             | Self::NotAFile { .. }

@@ -49,7 +49,7 @@ impl WorkTree {
     ///
     /// # Errors
     /// `BadPath`, `NotOwned`, `Unsupported`; `NotAFile` for a bare repository, which has no work
-    /// tree; `Io` if the directory does not exist.
+    /// tree; `NotADirectory` for a file outside a repository; `Io` if the directory does not exist.
     pub fn open(path: &Path, subpath: Option<&str>) -> Result<Self, SourceError> {
         Self::open_with(path, subpath, Limits::default())
     }
@@ -75,6 +75,9 @@ impl WorkTree {
                     });
                 }
             },
+            Err(SourceError::NotFound { .. }) if path.is_file() => {
+                return Err(SourceError::NotADirectory { path: path.into() });
+            }
             Err(SourceError::NotFound { .. }) => {
                 (path.canonicalize().map_err(SourceError::io(path))?, None)
             }

@@ -95,6 +95,15 @@ fn a_directory_without_a_repository_is_read() {
 }
 
 #[test]
+fn a_file_in_place_of_a_directory_is_rejected() {
+    let file = tempfile::NamedTempFile::new().unwrap();
+    assert!(matches!(
+        WorkTree::open(file.path(), None),
+        Err(SourceError::NotADirectory { .. })
+    ));
+}
+
+#[test]
 fn a_bare_repository_has_no_work_tree() {
     let repository = Repository::with(&[]);
     let bare = repository.path.parent().unwrap().join("bare.git");

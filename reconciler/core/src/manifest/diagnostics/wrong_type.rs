@@ -89,6 +89,12 @@ impl TypeMismatch<'_> {
     fn scalar(&self, scalar: &Scalar) -> SpanError {
         let text = &scalar.text;
         let shown = truncate(text);
+        if scalar.scalar_type == ScalarType::Number
+            && let Some(example) = self.percentage_example()
+        {
+            // No rewrite: 0.05 can mean 5% or 0.05%.
+            return self.error(format!("write a percentage, such as {example}"), None);
+        }
         match scalar.scalar_type {
             ScalarType::Null => self.error("give it a value, or remove the field", None),
             ScalarType::Number if self.expects("string") && self.is_port_name() => self.port(text),
@@ -149,6 +155,17 @@ impl TypeMismatch<'_> {
             .then(|| fields_with(items, scalar))
             .flatten();
         format!("[{}]", fields.as_deref().unwrap_or(text))
+    }
+
+    /// The default or first example of a string field, if that is a percentage.
+    fn percentage_example(&self) -> Option<&str> {
+        let example = self
+            .schema
+            .get("default")
+            .or(self.schema.pointer("/examples/0"))?
+            .as_str()?;
+        let is_percentage = example.strip_suffix('%')?.parse::<f64>().is_ok();
+        (is_percentage && !self.expects("integer")).then_some(example)
     }
 
     fn is_port_name(&self) -> bool {

@@ -30,8 +30,7 @@ fn schema() -> Value {
             },
             "cpu": {
                 "description": "Target CPU usage as a percentage of resources.cpus, such as 70%.",
-                // A bare number passes, so that the policy's parser can ask for the percent sign.
-                "type": ["string", "number"],
+                "type": "string", "examples": ["70%"],
             },
             "concurrency": target("Target number of requests or TCP connections in flight per instance."),
             "requestsPerSecond": target("Target number of requests or new TCP connections per second per instance."),
