@@ -197,6 +197,7 @@ pub fn convert(options: &Options) -> Conversion {
         let file = options.paths.first().map(|it| it.display().to_string());
         let message = "the input defines no workload; pass the files that define the workloads too";
         app.about_file(Level::Error, &file.unwrap_or_default(), 0, message);
+        kubernetes::explain_no_workload(&of(Format::Kubernetes), &mut app);
     }
     network::connect(&mut app);
     secrets::extract(&mut app);

@@ -12,6 +12,7 @@ use crate::{Format, Level, Options, compose, parse};
 pub const MAX_FILE_BYTES: u64 = 8 << 20;
 const MAX_TOTAL_BYTES: usize = 32 << 20;
 const MAX_FILES: usize = 2000;
+pub(crate) const NO_KIND: &str = "this object has no `kind`; add one, such as `kind: Deployment`";
 const TOO_LARGE: &str = "the file is larger than 8 MiB";
 
 /// Reads a regular file, up to the size limit.
@@ -134,6 +135,10 @@ fn detect(node: &Node) -> Option<Format> {
     }
 }
 
+fn lacks_kind(node: &Node) -> bool {
+    node.get("apiVersion").exists() && node.get("metadata").exists() && !node.get("kind").exists()
+}
+
 pub(crate) fn read(options: &Options, app: &mut Application) -> Vec<(Format, Node)> {
     let mut files = Vec::new();
     for path in &options.paths {
@@ -183,6 +188,14 @@ pub(crate) fn read(options: &Options, app: &mut Application) -> Vec<(Format, Nod
                     follows_compose && node.entries().iter().all(|it| compose::is_section(&it.0));
                 match format.or(is_override.then_some(Format::Compose)) {
                     Some(format) => found.push((format, node.clone())),
+                    None if lacks_kind(node) => {
+                        let level = if is_explicit {
+                            Level::Error
+                        } else {
+                            Level::Unconverted
+                        };
+                        app.add(level, node, NO_KIND);
+                    }
                     None if is_explicit => app.error(
                         node,
                         "not a Compose, Kubernetes, Marathon or Chronos definition; \

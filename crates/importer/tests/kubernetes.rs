@@ -2,7 +2,7 @@
 
 use kelson_importer::Conversion;
 
-use super::{assert_shows, from_stdin};
+use super::{assert_shows, from_files, from_stdin};
 
 fn object(kind: &str, name: &str, fields: &str) -> String {
     format!("---\n{{apiVersion: v1, kind: {kind}, metadata: {{name: {name}}}, {fields}}}\n")
@@ -429,5 +429,21 @@ fn an_autoscaler_that_cannot_be_converted_leaves_a_fixed_count() {
             &["is not autoscaled", reason],
             &["autoscale:"],
         );
+    }
+}
+
+#[test]
+fn a_misspelled_or_missing_kind_is_located() {
+    for (line, expected) in [
+        ("kind: Deploymnet", ":2 [] `kind: Deploymnet` is not"),
+        ("", ":1 [] this object has no `kind`"),
+    ] {
+        let text = format!("apiVersion: apps/v1\n{line}\nmetadata: {{name: a}}\n");
+        assert_shows(
+            &from_files(&[("project/a.yaml", &text)], &[]),
+            &[expected],
+            &[],
+        );
+        assert_shows(&from_stdin(text), &[expected], &[]);
     }
 }

@@ -6,6 +6,7 @@ mod budgets;
 mod container;
 mod exposure;
 mod ingress;
+mod no_workload;
 mod objects;
 mod placement;
 mod policy;
@@ -18,4 +19,5 @@ mod unsupported;
 mod variables;
 mod workloads;
 
+pub(crate) use no_workload::explain_no_workload;
 pub(crate) use workloads::convert;
