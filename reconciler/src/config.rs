@@ -10,6 +10,7 @@ use kelson_model::quantity::Millis;
 
 use crate::images::port::{ImagePort, Offline};
 use crate::load::validator::{SchemaOnly, Validator};
+use crate::packages::CompareOptions;
 use crate::source::{GitSource, Limits, RefWatcher, SourceError};
 
 /// The repository and settings of one sync loop.
@@ -85,6 +86,8 @@ pub struct ReconcilerHooks {
     pub has_applied: HasApplied,
     /// Resolves tags and starts downloads.
     pub images: Arc<dyn ImagePort>,
+    /// Finds changes to the immutable options of a package.
+    pub compare_options: CompareOptions,
 }
 
 impl Default for ReconcilerHooks {
@@ -95,6 +98,7 @@ impl Default for ReconcilerHooks {
             on_heartbeat: Arc::new(|_, _| {}),
             has_applied: Arc::new(|_| false),
             images: Arc::new(Offline),
+            compare_options: |_, _| Vec::new(),
         }
     }
 }

@@ -33,6 +33,7 @@ mod load;
 mod move_detection;
 pub mod notify;
 mod observed;
+mod packages;
 mod planning;
 /// Remote repositories: fetching, signature verification and webhooks.
 pub mod remote;
@@ -64,6 +65,7 @@ pub use load::kinds::compile_kinds;
 pub use load::validator::{Problem, SchemaOnly, UnusableSecret, Validator, change_baseline};
 pub use observed::mirror::{Changes, MIRRORED, Mirror};
 pub use observed::rows::RowError;
+pub use packages::{CompareOptions, InstancePath};
 pub use planning::{Lineage, PlanInputs, plan_revision};
 pub use sync::event_loop::run_reconciler;
 pub use sync::fetcher::FetchEnd;

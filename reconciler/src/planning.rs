@@ -1,6 +1,6 @@
 //! Plans a revision against the kernel's rows. The sync loop and the CLI share this entry point.
 
-use kelson_model::declared::{ApplyMode, ApprovalMode, ForcePush};
+use kelson_model::declared::{ApplyMode, ApprovalMode, ForcePush, selection_digest};
 use kelson_model::id::Digest;
 use kelson_model::overrides::{Order, Override};
 use kelson_model::quantity::Millis;
@@ -9,7 +9,8 @@ use kelson_model::time::WallTime;
 use kelson_reconciler_core::manifest::Kinds;
 use kelson_reconciler_core::observed::ObservedObject;
 use kelson_reconciler_core::plan::{
-    Comparison, Plan, PlanContext, Reservation, SourceControls, apply_gates, plan, release,
+    Comparison, ImmutableChange, Plan, PlanContext, Reservation, SourceControls, apply_gates, plan,
+    release,
 };
 use kelson_reconciler_core::window::closed;
 
@@ -41,6 +42,8 @@ pub struct PlanInputs<'a> {
     pub earlier: &'a [String],
     /// The objects that are kept for other sources.
     pub reservations: &'a [Reservation],
+    /// The immutable package options that the revision changes.
+    pub immutable_changes: &'a [ImmutableChange],
     /// The window over which the prune guard counts deletions.
     pub prune_window: Millis,
     /// The time for evaluating the prune window, sync windows and overrides.
@@ -100,6 +103,10 @@ pub fn plan_revision(
             components: &components,
             closed: closed.as_ref().map(|closed| closed.message.as_str()),
             is_behind: inputs.lineage == Lineage::Behind,
+            is_reselected: revision == record.applied.as_ref()
+                && record.pin(now).is_some()
+                && has_new_selection(record, mirror),
+            immutable_changes: inputs.immutable_changes,
         },
     };
     compared.update(loaded, mirror.objects(), context);
@@ -112,6 +119,15 @@ pub fn plan_revision(
         return plan;
     }
     release(plan, loaded, compared, context)
+}
+
+/// Whether a source's overlay or path has changed since it applied its revision.
+fn has_new_selection(record: &SourceRecord, mirror: &Mirror) -> bool {
+    let current = selection_digest(&record.name, |key| {
+        let live = mirror.objects().get(key)?;
+        Some((&live.spec, live.source.as_deref()))
+    });
+    record.selection.is_some() && record.selection != current
 }
 
 /// Each framework kind with its active component.

@@ -225,6 +225,16 @@ fn a_team_rolls_back_its_own_source_and_workloads_but_not_the_shared_source() {
     let next = commit("web", "worse");
     team("unpin", 0);
     reaches(&next);
+    let admin = |line: &str| {
+        run_as(
+            "one/admin.credentials",
+            &format!("{line} --source own --addr {address}"),
+            0,
+        )
+    };
+    admin(&format!("pin {next} --reason freeze"));
+    assert!(team("unpin", 5).contains("cluster-wide operator"));
+    admin("unpin");
     team("rollout undo web --reason leaks --yes", 0);
     assert!(team("status web", 0).contains("leaks"));
 }

@@ -333,6 +333,7 @@ impl Fork {
                 reason: String::new(),
                 lasts: None,
                 soak: None,
+                by_team: false,
             }));
             if !lifts && answer.refused().is_none() {
                 return vec![plan];

@@ -471,6 +471,7 @@ fn row(state: &State, key: &RowKey, namespace: Option<&Namespace>, is_brief: boo
                     None => (**source).clone(),
                 };
                 source.held_deletion.take_if(|_| !is_brief);
+                source.selection.take_if(|_| !is_brief);
                 to_json(&source)
             });
             (name.to_string(), source)

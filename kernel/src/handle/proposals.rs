@@ -11,11 +11,12 @@ use std::hash::{BuildHasher as _, RandomState};
 use std::time::Duration;
 
 use bytes::Bytes;
+use kelson_model::access::Role;
 use kelson_model::code::Code;
 use kelson_model::principal::Principal;
 use kelson_model::request::{Refusal, Submission};
 use kelson_model::time::{ClusterTime, WallTime};
-use kelson_state::authz::{CallerCredential, Requester};
+use kelson_state::authz::{AccessScope, CallerCredential, Requester};
 use kelson_state::command::{Command, RecordAudit};
 use kelson_state::{Entry, Reply, RequestOrigin, codec as state_codec};
 use tokio::time::{Instant, sleep, timeout_at};
@@ -254,7 +255,7 @@ impl Kernel {
     async fn authorize_and_execute(
         &self,
         who: &Requester,
-        entry: Entry,
+        mut entry: Entry,
     ) -> Result<Reply, SubmitError> {
         for _ in 0..MAX_AUTHORIZATION_ATTEMPTS {
             let state = self.state();
@@ -266,6 +267,12 @@ impl Kernel {
             }
             if let Some(refusal) = crate::handle::volume_owner::refusal(&state, &entry.command) {
                 return Ok(Reply::Refused(refusal));
+            }
+            if let Command::SetOverride(set) = &mut entry.command {
+                let rules = self.rules(&state);
+                let cluster_wide =
+                    rules.authorize(who, &[Role::Operator], &AccessScope::ClusterWide);
+                set.by_team = state.cluster_version >= 4 && cluster_wide.is_err();
             }
             let asked = RequestOrigin {
                 rules_revision: state.rules,

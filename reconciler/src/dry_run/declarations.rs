@@ -160,6 +160,7 @@ impl Planner<'_> {
         if !plan.has_changes() {
             return warnings;
         }
+        warnings.extend(self.unclaimed_deletion(name, plan));
         if self.preview_source(name, declared).is_none() {
             let message =
                 format!("the permissions of {name} change, so starts and stops are not shown");
@@ -177,6 +178,25 @@ impl Planner<'_> {
             warnings.push(warning(message, &format!("it comes after {before}")));
         }
         warnings
+    }
+
+    /// Warns of an unconfirmed deletion that may be the first half of a move to another Source.
+    fn unclaimed_deletion(&self, name: &str, plan: &Plan) -> Option<Fault> {
+        let repository = self.live.repository(name);
+        let others = self.live.sources();
+        let mut others = others.filter(|it| self.live.repository(&it.name) != repository);
+        others.find_map(|other| {
+            let permissions = self.live.tenancy(&other.name)?;
+            let step = plan.all_steps().find(|it| {
+                it.kind == StepKind::Delete
+                    && it.held.is_none()
+                    && permissions.key_denial(&it.object).is_none()
+            })?;
+            Some(warning(
+                format!("{} will be deleted: no other source claims it", step.object),
+                "to move it, add it to the new source first, or set `prune: confirm`",
+            ))
+        })
     }
 
     /// Warns of the immediate effect on a source whose manifest selection differs in the rows
@@ -219,8 +239,8 @@ impl Planner<'_> {
             format!(
                 "the declaration of {name} changes, which takes effect immediately{at}: {outcome}"
             ),
-            "a declaration takes effect without promotion, and a rollback does not undo it; see \
-             docs/gitops/overrides.md",
+            "a declaration takes effect without promotion, and a rollback does not undo it; at a \
+             promoted or pinned revision, deletions need confirmation; see docs/gitops/overrides.md",
         ))
     }
 

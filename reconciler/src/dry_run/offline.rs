@@ -63,6 +63,7 @@ pub(super) fn plan_reserving(
         kinds,
         lineage,
         earlier: &[],
+        immutable_changes: &[],
         reservations,
         prune_window: record.prune_window.unwrap_or(prune_guard::DEFAULT_WINDOW),
         now,

@@ -180,7 +180,7 @@ impl Loader {
 
     /// Warns of the manifests of the last load that are empty or have only comments.
     pub(crate) fn empty_file_warnings(&self) -> Vec<Fault> {
-        let message = "this manifest is empty: any object that it used to declare is pruned";
+        let message = "this manifest is empty: pruning its former objects needs confirmation";
         let hint = "restore its content, delete it, or list it in .kelsonignore";
         let paths = self.file_cache.empty_files().into_iter();
         sort_and_truncate(

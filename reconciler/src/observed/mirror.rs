@@ -277,7 +277,7 @@ impl Mirror {
             changes.health = std::mem::replace(&mut before.health, object.health) != object.health;
             changes.health |= before.served_ports != object.served_ports;
             before.served_ports.clone_from(&object.served_ports);
-            // No plan depends on it.
+            changes.health |= before.good_generation != object.good_generation;
             before.good_generation = object.good_generation;
         }
         changes.objects = before.as_ref() != Some(&object);

@@ -306,6 +306,7 @@ impl TargetSelector {
             reason: format!("healthy in {before}"),
             lasts: None,
             soak: Some(soak),
+            by_team: false,
         })
     }
 

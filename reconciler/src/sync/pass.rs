@@ -34,6 +34,7 @@ use crate::images::downloads::Images;
 use crate::images::tag_watch::TagWatch;
 use crate::load::desired::DesiredState;
 use crate::observed::mirror::Mirror;
+use crate::packages::OptionGuard;
 use crate::planning::{Lineage, PlanInputs, plan_revision};
 use crate::revision::authors::Authors;
 use crate::revision::hold;
@@ -59,6 +60,7 @@ pub(crate) struct Reconciler {
     has_failure_hook: bool,
     sibling_sources: SiblingSources,
     siblings: SiblingManifests,
+    options: OptionGuard,
     revisions: RevisionStore,
     images: Images,
     tags: TagWatch,
@@ -100,6 +102,7 @@ impl Reconciler {
             tags: TagWatch::start(Arc::clone(&hooks.images), Arc::clone(&changed)),
             images: Images::new(Arc::clone(&git), Arc::clone(&hooks.images), changed),
             siblings: SiblingManifests::new(Arc::clone(&git), reads_tip),
+            options: OptionGuard::new(Arc::clone(&git), hooks.compare_options),
             tip_watcher: TipWatcher::new(Arc::clone(&git), signal),
             overlay: config.overlay.clone(),
             selector: TargetSelector::new(Arc::clone(&git), upstream),
@@ -431,6 +434,7 @@ impl Reconciler {
             kinds: Some(mirror.kinds()),
             lineage,
             earlier: &[],
+            immutable_changes: &[],
             reservations: &[],
             prune_window: self.reporter.prune_window,
             now,
@@ -454,12 +458,15 @@ impl Reconciler {
         let siblings = &mut self.siblings;
         let reservations = siblings.reservations(&plan, &record.name, desired, mirror);
         let reservations = &reservations.await?;
-        if earlier.is_empty() && reservations.is_empty() {
+        let immutable_changes = self.options.changes((revision, &plan), record, mirror);
+        let immutable_changes = &immutable_changes.await?;
+        if earlier.is_empty() && reservations.is_empty() && immutable_changes.is_empty() {
             return Ok((plan, false));
         }
         let inputs = PlanInputs {
             earlier,
             reservations,
+            immutable_changes,
             ..inputs
         };
         let plan = plan_revision(desired, mirror, &mut self.compared, inputs);

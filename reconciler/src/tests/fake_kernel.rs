@@ -260,6 +260,7 @@ impl Kernel {
                 reason: String::new(),
                 at: WallTime(1),
                 lasts: None,
+                by_team: false,
             }];
             state.publish_source();
         });

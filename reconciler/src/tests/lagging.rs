@@ -131,6 +131,7 @@ async fn a_range_that_decreases_during_a_suspension_needs_confirmation_afterward
         reason: String::new(),
         at: it.now,
         lasts: None,
+        by_team: false,
     };
     for (overrides, held) in [(vec![suspension], "Suspended"), (Vec::new(), "Behind")] {
         it.stand.kernel.change(|state| {

@@ -104,6 +104,7 @@ impl Leader {
                 reason: String::new(),
                 at,
                 lasts: None,
+                by_team: false,
             }],
             ..SourceRecord::default()
         };
@@ -240,6 +241,7 @@ async fn nothing_soaks_while_an_environment_is_suspended() {
         reason: String::new(),
         at: it.now,
         lasts: Some(Millis(1000)),
+        by_team: false,
     };
     it.stand.kernel.change(|state| {
         state.index += 1;
@@ -266,6 +268,7 @@ async fn an_expired_override_is_reported_even_without_other_changes() {
         reason: String::new(),
         at: it.now,
         lasts: Some(Millis(1000)),
+        by_team: false,
     };
     it.stand.kernel.change(|state| {
         state.index += 1;

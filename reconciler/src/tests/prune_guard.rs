@@ -1,6 +1,12 @@
 //! Tests of the prune guard and of prune confirmations.
 
+use kelson_model::declared::{selection_digest, source_key};
+use serde_json::{Value, json};
+
 use super::harness::{Harness, manifest, service};
+use super::stepped_loop::SteppedLoop;
+
+const STAGING: &str = "Environment/staging";
 
 #[tokio::test]
 async fn an_empty_tree_is_held_and_pruned_once_it_is_confirmed() {
@@ -159,4 +165,87 @@ async fn a_commit_without_the_configured_directory_is_held_and_prunes_nothing() 
         assert_eq!(state.held(), None);
         assert_eq!(state.names(), ["web"]);
     });
+}
+
+/// Runs the loop, and checks its hold and whether `web` exists.
+async fn assert_outcome(it: &mut SteppedLoop, held: Option<&str>, has_web: bool) {
+    it.after(0).await;
+    it.stand.kernel.inspect(|state| {
+        assert_eq!(state.source.errors, []);
+        assert_eq!((state.held(), state.spec("web").is_some()), (held, has_web));
+    });
+}
+
+fn redeclare(it: &SteppedLoop, spec: Value) {
+    let key = source_key(STAGING).unwrap();
+    it.stand.kernel.change(|state| {
+        state.index += 1;
+        state.objects.get_mut(&key).unwrap().desired.spec = spec.into();
+        state.publish_object(&key);
+    });
+}
+
+#[tokio::test]
+async fn an_emptied_or_commented_manifest_is_held_until_it_is_removed() {
+    let commented = format!(
+        "# Off: see below.\n# {}",
+        service("web", 1).replace('\n', "\n# ")
+    );
+    let other = format!("# Replaces the Service web.\n{}", service("other", 1));
+    for text in ["", "---\n", &commented, &format!("{other}---\n{commented}")] {
+        let mut it = SteppedLoop::new().await;
+        it.stand.commit(&[("web.yaml", text)]);
+        assert_outcome(&mut it, Some("PruneGuard"), true).await;
+        it.stand.commit(&[("web.yaml", &other)]);
+        assert_outcome(&mut it, None, false).await;
+    }
+}
+
+#[tokio::test]
+async fn an_emptied_package_overlay_is_held_until_it_is_confirmed() {
+    let mut it = SteppedLoop::new().await;
+    let repository = &it.stand.repository;
+    repository.write("packages/web/.kelsonignore", "/*\n");
+    repository.write("packages/web/app.yaml", service("web", 1));
+    repository.write(
+        "packages/web.yaml",
+        "apiVersion: kelson/v1\nkind: Overlay\nmetadata: {name: web}\n\
+         spec: {deploy: true, bases: [web/app.yaml]}\n",
+    );
+    it.stand.remove(&["web.yaml"]);
+    assert_outcome(&mut it, None, true).await;
+    it.stand.commit(&[("packages/web.yaml", "")]);
+    assert_outcome(&mut it, Some("PruneGuard"), true).await;
+    it.stand.kernel.confirm("PruneGuard");
+    assert_outcome(&mut it, None, false).await;
+}
+
+#[tokio::test]
+async fn a_source_with_prune_confirm_holds_any_deletion() {
+    let mut it = SteppedLoop::for_environment().await;
+    redeclare(&it, json!({"prune": "confirm"}));
+    it.stand.remove(&["web.yaml"]);
+    assert_outcome(&mut it, Some("PruneConfirm"), true).await;
+    it.stand.kernel.confirm("PruneConfirm");
+    assert_outcome(&mut it, None, false).await;
+}
+
+#[tokio::test]
+async fn a_promoted_revision_deletes_under_another_overlay_only_after_confirmation() {
+    for (accepted_with, held) in [
+        (json!({}), None),
+        (json!({"overlay": "old"}), Some("PruneGuard")),
+    ] {
+        let mut it = SteppedLoop::for_environment().await;
+        let (kernel, spec) = (it.stand.kernel.clone(), accepted_with.into());
+        let selection = selection_digest(STAGING, |_| Some((&spec, Some("dev"))));
+        kernel.change(|state| state.source.selection = selection);
+        kernel.set_applied(it.stand.remove(&["web.yaml"]));
+        kernel.put_after("staging", "test");
+        assert_outcome(&mut it, held, held.is_some()).await;
+        if let Some(reason) = held {
+            kernel.confirm(reason);
+            assert_outcome(&mut it, None, false).await;
+        }
+    }
 }

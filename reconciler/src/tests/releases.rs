@@ -249,6 +249,7 @@ async fn a_promotion_waits_for_a_release_as_a_commit_does_and_a_pin_does_not() {
                 reason: String::new(),
                 at: now,
                 lasts: None,
+                by_team: false,
             }],
             ..SourceRecord::default()
         };

@@ -37,6 +37,7 @@ fn pin(it: &SteppedLoop, revision: Revision) {
             reason: String::new(),
             at: it.now,
             lasts: None,
+            by_team: false,
         }];
         state.publish_source();
     });

@@ -84,6 +84,7 @@ async fn a_pinned_source_keeps_its_claims() {
         reason: String::new(),
         at: WallTime(1),
         lasts: None,
+        by_team: false,
     };
     for (overrides, reason) in [
         (vec![pin], KeptReason::WantedBeforePin),
@@ -145,6 +146,7 @@ async fn a_rollback_does_not_wait_for_a_source_at_the_revision_that_it_leaves() 
             reason: String::new(),
             at: WallTime(1),
             lasts: None,
+            by_team: false,
         }));
         let mut others = SiblingSources::default();
         let earlier = others.earlier((&good, &plan), &record, &mirror, &git);

@@ -219,16 +219,3 @@ fn an_empty_manifest_is_reported_once() {
     ];
     assert_warns(&files, &["a.yaml this manifest is empty", "base/b.yaml"]);
 }
-
-#[test]
-fn a_cron_job_before_the_last_wave_is_reported() {
-    let web = service("web, lifecycle: {wave: 2}");
-    for (wave, warnings) in [(0, &["`lifecycle: {wave: 2}`"][..]), (2, &[]), (3, &[])] {
-        let cron = document(
-            "CronJob",
-            &format!("report, lifecycle: {{wave: {wave}}}"),
-            "{}",
-        );
-        assert_warns(&[("web.yaml", &web), ("cron.yaml", &cron)], warnings);
-    }
-}

@@ -181,6 +181,7 @@ impl Follower {
             kinds: Some(kinds),
             lineage: Lineage::FastForward,
             earlier: &[],
+            immutable_changes: &[],
             reservations: &[],
             prune_window: Millis(0),
             now: WallTime(1),

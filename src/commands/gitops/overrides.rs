@@ -140,6 +140,7 @@ pub(super) fn new_override(
         reason: terms.map(|it| it.reason.clone()).unwrap_or_default(),
         lasts: terms.and_then(|it| it.lasts),
         soak: None,
+        by_team: false,
     }
 }
 

@@ -447,6 +447,7 @@ mod tests {
             reason: String::new(),
             at: WallTime(0),
             lasts: None,
+            by_team: false,
         };
         let orders = [Order::Promote, Order::Pin].into_iter();
         let orders = orders.filter_map(|order| "a".repeat(40).parse().ok().map(order));

@@ -248,6 +248,7 @@ pub(crate) async fn run(arguments: &Apply, context: &Context) -> Result<Exit> {
             reason: "a saved plan".to_owned(),
             lasts: arguments.lasts,
             soak: None,
+            by_team: false,
         };
         let consequence = "the source is pinned to it; newer commits wait until `kelson unpin`";
         return submit(&client, context, set, consequence).await;
@@ -285,6 +286,7 @@ pub(crate) async fn run(arguments: &Apply, context: &Context) -> Result<Exit> {
         reason: names.join(", "),
         lasts: Some(arguments.lasts.unwrap_or(DEFAULT_APPROVAL_TTL)),
         soak: None,
+        by_team: false,
     };
     submit(&client, context, set, consequence).await
 }
@@ -430,6 +432,7 @@ mod tests {
             reason: String::new(),
             at: WallTime(1),
             lasts: None,
+            by_team: false,
         });
         let row = Row {
             kind: RowKind::Source,

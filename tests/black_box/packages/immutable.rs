@@ -3,7 +3,7 @@
 use super::{DEADLINE, Fixture};
 
 #[test]
-fn a_plan_warns_of_an_edited_immutable_option_only() {
+fn an_edited_immutable_option_causes_a_warning_and_is_held_until_confirmed() {
     let it = Fixture::new();
     it.catalog
         .edit("tiny/package.yaml", "text: {", "text: {immutable: true, ")
@@ -30,4 +30,20 @@ fn a_plan_warns_of_an_edited_immutable_option_only() {
         plan.contains(r#"immutable, but changes from "first" to "second""#),
         "{plan}"
     );
+    let edited = it.repo.commit("edit the options").unwrap();
+    dev.wait_until("it is held", DEADLINE, |status| {
+        let source = &status["sources"][0];
+        source["held"]["reason"] == "ImmutableOption" && source["applied"] == *head
+    })
+    .unwrap();
+    dev.cli().ok(&["confirm", &edited]).unwrap();
+    let applies = |commit: &str| {
+        dev.wait_until("it is applied", DEADLINE, |status| {
+            status["sources"][0]["applied"] == commit
+        })
+        .unwrap();
+    };
+    applies(&edited);
+    plan_after("0.03", "0.04");
+    applies(&it.repo.commit("edit a mutable option").unwrap());
 }

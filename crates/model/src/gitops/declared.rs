@@ -6,6 +6,9 @@
 
 mod backup_grants;
 mod route_grants;
+mod selection;
+
+pub use selection::selection_digest;
 
 use serde::{Deserialize, Serialize};
 

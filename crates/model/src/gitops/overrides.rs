@@ -74,6 +74,9 @@ pub struct Override {
     pub at: WallTime,
     /// Its duration; absent if it lasts until it is lifted.
     pub lasts: Option<Millis>,
+    /// Whether its author had only a namespace role. Not in JSON: older CLIs reject unknown fields.
+    #[serde(skip)]
+    pub by_team: bool,
 }
 
 impl Override {
@@ -85,6 +88,11 @@ impl Override {
     /// When it expires.
     pub fn until(&self) -> Option<WallTime> {
         Some(WallTime(self.at.0.saturating_add(self.lasts?.0)))
+    }
+
+    /// Whether it pins or suspends a whole source, and only a cluster-wide role may end it.
+    pub fn binds_team(&self) -> bool {
+        !self.by_team && matches!(self.order, Order::Pin(_) | Order::Suspend(None))
     }
 
     /// Whether it has not expired.
@@ -127,4 +135,7 @@ pub struct SetOverride {
     /// For a promotion: how long the revision must have been healthy in the preceding environment.
     #[serde(default)]
     pub soak: Option<Millis>,
+    /// Whether the caller has only a namespace role. Set by the member that authorizes the request.
+    #[serde(skip)]
+    pub by_team: bool,
 }

@@ -103,6 +103,8 @@ words! {
         Orphaned,
         /// The preceding environment does not exist.
         EnvironmentMissing,
+        /// It changes an immutable option of an installed package.
+        ImmutableOption,
     }
 }
 

@@ -268,6 +268,10 @@ pub struct SourceRecord {
     /// reconciler's watch includes it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub held_deletion: Option<HeldDeletion>,
+    /// The [selection](crate::declared::selection_digest) with which `applied` was first accepted,
+    /// or its deletions were confirmed. Only the reconciler's watch includes it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub selection: Option<Digest>,
 }
 
 /// The prune guard's last hold. It outlives the reports that omit it, such as those of an invalid

@@ -1,8 +1,9 @@
 //! The roles that overrides and confirmations of a source need.
 
 use kelson_model::access::Role;
-use kelson_model::declared::RESERVED_KINDS;
-use kelson_model::overrides::{Order, SetOverride};
+use kelson_model::declared::{RESERVED_KINDS, source_name};
+use kelson_model::object::ObjectKey;
+use kelson_model::overrides::{Order, Override, SetOverride};
 use kelson_model::reason::HoldReason;
 use kelson_model::request::Confirm;
 
@@ -29,13 +30,17 @@ pub(super) fn for_override(state: &State, set: &SetOverride) -> (Role, AccessSco
 /// operator controls.
 pub(super) fn for_confirmation(state: &State, confirm: &Confirm) -> (Role, AccessScope) {
     let is_rollback = state.sources.get(&confirm.source).is_some_and(|source| {
-        let is_pinned = source
-            .overrides
-            .iter()
-            .any(|it| matches!(&it.order, Order::Pin(to) if source.observed.as_ref() == Some(to)));
+        let is_pinned =
+            source.overrides.iter().filter(|it| it.by_team).any(
+                |it| matches!(&it.order, Order::Pin(to) if source.observed.as_ref() == Some(to)),
+            );
         is_pinned
             && source.holds.iter().any(|it| {
                 matches!(it.reason, HoldReason::PruneGuard | HoldReason::PruneConfirm)
+                    && !it
+                        .objects
+                        .iter()
+                        .any(|key| has_binding_override(state, key))
                     && it
                         .digest
                         .as_ref()
@@ -46,6 +51,12 @@ pub(super) fn for_confirmation(state: &State, confirm: &Confirm) -> (Role, Acces
         true => operator_of(state, &confirm.source),
         false => (Role::Operator, AccessScope::ClusterWide),
     }
+}
+
+/// Whether deleting this object would discard a cluster-wide operator's pin or suspension.
+fn has_binding_override(state: &State, key: &ObjectKey) -> bool {
+    let source = state.sources.get(&source_name(key));
+    source.is_some_and(|it| it.overrides.iter().any(Override::binds_team))
 }
 
 fn operator_of(state: &State, source: &str) -> (Role, AccessScope) {

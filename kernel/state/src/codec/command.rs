@@ -126,7 +126,7 @@ commands! {
     95 HealTasks "healTasks" &[4];
     96 ResetLossLimit "resetLossLimit" &[4];
     97 UndoRollout "undoRollout" &[4];
-    100 SetOverride "setOverride" SECOND;
+    100 SetOverride "setOverride" &[2, 4];
     101 RecordFate "recordFate" SECOND;
     102 DeclareSource "declareSource" SECOND;
     103 RemoveObject "removeObject" SECOND;

@@ -70,7 +70,7 @@ form!(SourceRecord {
     name as Name, branch as Name, observed, applied, sync, held, holds, errors,
     confirmed as Omitted, released, pruned, prune_window, kept, waiting_more, observed_by as Name,
     applied_by as Name, overrides since 2, fate since 2, asked since 2, consent since 2,
-    held_deletion since 4,
+    held_deletion since 4, selection since 4,
 });
 form!(HeldDeletion { hold, applied });
 form!(RevisionHealth {
@@ -78,14 +78,8 @@ form!(RevisionHealth {
     since,
     settled
 });
-form!(Override {
-    order,
-    by,
-    reason,
-    at,
-    lasts
-});
-form!(SetOverride { source as Name, order, lifts, reason, lasts, soak });
+form!(Override { order, by, reason, at, lasts, by_team since 4 });
+form!(SetOverride { source as Name, order, lifts, reason, lasts, soak, by_team since 4 });
 form!(RecordFate { source as Name, revision, health, message });
 form!(AskFetch { source as Name });
 form!(RecordNotified { number });

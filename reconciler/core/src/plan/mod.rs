@@ -28,8 +28,8 @@ pub use comparison::Comparison;
 pub use gates::apply_gates;
 pub use make::plan;
 pub use model::{
-    FieldChange, Plan, PlanContext, ReportLine, SkipReason, SourceControls, Step, StepKind,
-    is_owned_by,
+    FieldChange, ImmutableChange, Plan, PlanContext, ReportLine, SkipReason, SourceControls, Step,
+    StepKind, is_owned_by,
 };
 pub use quota_warnings::lowered_limits;
 pub use release::{Stamps, release};

@@ -69,6 +69,19 @@ pub struct SourceControls<'a> {
     pub closed: Option<&'a str>,
     /// Whether the revision is an ancestor of the applied one, as when a git replica lags.
     pub is_behind: bool,
+    /// Whether the revision is pinned or promoted, and was applied with another overlay or path.
+    pub is_reselected: bool,
+    /// The immutable package options that the revision changes.
+    pub immutable_changes: &'a [ImmutableChange],
+}
+
+/// An update that would deploy a new value of a package's immutable option.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct ImmutableChange {
+    /// The updated object.
+    pub object: ObjectKey,
+    /// The option and its instance, for display.
+    pub option: String,
 }
 
 /// The kinds of steps.

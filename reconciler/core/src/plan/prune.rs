@@ -45,6 +45,14 @@ fn permissions_of(source: &str, observed: &Observed) -> Tenancy {
     permissions.unwrap_or_default()
 }
 
+/// Whether a source is declared with `prune: confirm`.
+fn confirms_every_deletion(source: &str, observed: &Observed) -> bool {
+    let declaration = declared::source_key(source).and_then(|key| observed.get(&key));
+    declaration
+        .and_then(|it| it.spec.pointer("/prune"))
+        .is_some_and(|it| it == "confirm")
+}
+
 /// The owned objects that no manifest declares.
 fn unwanted<'a>(loaded: &LoadedCommit, compared: &'a Comparison) -> Vec<&'a ObservedObject> {
     let ours = compared.unsettled_owned();
@@ -94,6 +102,7 @@ pub(super) fn prune(
         permissions_of(context.source, observed),
         compared.auto_prunable,
     );
+    let confirms_all = confirms_every_deletion(context.source, observed);
     for live in &unwanted {
         if let Some(denial) = permissions.key_denial(&live.key) {
             let message = format!(
@@ -113,6 +122,7 @@ pub(super) fn prune(
                 "no manifest declares it; `lifecycle.prune: never` keeps it",
             )),
             PrunePolicy::Confirm => needing_confirmation.push(live),
+            PrunePolicy::Auto if confirms_all => needing_confirmation.push(live),
             PrunePolicy::Auto => deleted.push(live),
         }
     }
@@ -154,7 +164,14 @@ pub(super) fn prune(
     let ended = (deleted.iter().chain(&needing_confirmation))
         .find_map(|live| ends_override(&live.key, context));
     let skipped = in_skipped_file(deleted.iter().filter(is_lost).copied(), context);
-    let mut reasons: Vec<String> = [too_much, suspect, ended].into_iter().flatten().collect();
+    let reselected = (context.controls.is_reselected && !deleted.is_empty()).then(|| {
+        "the source's overlay or path has changed, which deletes objects without a promotion"
+            .to_owned()
+    });
+    let mut reasons: Vec<String> = [too_much, suspect, ended, reselected]
+        .into_iter()
+        .flatten()
+        .collect();
     if reasons.is_empty() {
         reasons.extend(still_held(deleted.iter().filter(is_lost).copied(), context));
     }
@@ -169,7 +186,7 @@ pub(super) fn prune(
         && holds.is_held(
             HoldReason::PruneConfirm,
             &needing_confirmation,
-            confirmation_message(needing_confirmation.len()),
+            confirmation_message(needing_confirmation.len(), confirms_all),
         );
     let mut delete = |live: &ObservedObject, held: Option<HoldReason>| {
         plan.steps.push(Step {
@@ -236,7 +253,7 @@ fn is_handled_by(object: &ObjectKey, framework: &ObjectKey, kinds: Option<&Kinds
     handles == Some(framework.name.as_str())
 }
 
-/// Why a revision is held, if it deletes an object whose manifest is in a file that is not loaded.
+/// Why a revision is held, if it deletes an object whose manifest was disabled but not removed.
 fn in_skipped_file<'a>(
     deleted: impl Iterator<Item = &'a ObservedObject>,
     context: PlanContext<'_>,
@@ -251,6 +268,11 @@ fn in_skipped_file<'a>(
             ReservationCause::MovedOut(path) => format!(
                 "its manifest moved to {path}, outside the manifest directories: to keep it, move it back"
             ),
+            ReservationCause::Emptied(path) => {
+                return Some(format!(
+                    "{key} {SKIPPED_FILE} its manifest in {path} is empty or commented out: to keep it, restore the manifest; to delete it, confirm or remove the manifest"
+                ));
+            }
             _ => return None,
         };
         Some(format!(
@@ -316,13 +338,17 @@ fn guard_message(counts: PruneCounts, is_empty_revision: bool) -> String {
     format!("{what}{before}")
 }
 
-fn confirmation_message(count: usize) -> String {
+fn confirmation_message(count: usize, confirms_all: bool) -> String {
+    let setting = match confirms_all {
+        true => "the source's `prune: confirm`",
+        false => "`lifecycle.prune: confirm`",
+    };
     let (objects, wait) = match count {
         1 => ("an object".to_owned(), "waits"),
         count => (format!("{count} objects"), "wait"),
     };
     format!(
-        "{objects} that no manifest declares {wait} for confirmation (`lifecycle.prune: \
-         confirm`); the rest is applied"
+        "{objects} that no manifest declares {wait} for confirmation ({setting}); \
+         the rest is applied"
     )
 }

@@ -54,6 +54,8 @@ pub enum ReservationCause {
     Skipped(String),
     /// The same for a new file outside all manifest directories.
     MovedOut(String),
+    /// The same for its own file, which is empty or has it only in comments.
+    Emptied(String),
 }
 
 impl ReservationCause {
@@ -61,7 +63,12 @@ impl ReservationCause {
     pub fn is_certain(&self) -> bool {
         matches!(
             self,
-            Self::Declared | Self::Renamed | Self::Linked | Self::Skipped(_) | Self::MovedOut(_)
+            Self::Declared
+                | Self::Renamed
+                | Self::Linked
+                | Self::Skipped(_)
+                | Self::MovedOut(_)
+                | Self::Emptied(_)
         )
     }
 
@@ -73,7 +80,7 @@ impl ReservationCause {
             Self::Unreadable => "has no errors: an invalid file may declare it",
             Self::Linked => "reads it: it is behind a symbolic link, which is not followed",
             Self::Starting => "has read its repository, which may declare it",
-            Self::Skipped(_) | Self::MovedOut(_) => return None,
+            Self::Skipped(_) | Self::MovedOut(_) | Self::Emptied(_) => return None,
         })
     }
 }

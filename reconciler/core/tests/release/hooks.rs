@@ -147,6 +147,7 @@ fn a_hook_that_a_person_has_suspended_does_not_run_and_the_rest_waits() {
         reason: "the backup runs".to_owned(),
         at: WallTime(1),
         lasts: None,
+        by_team: false,
     });
     world.commit(&shop(2));
     assert_eq!(world.finish(), NOTHING);

@@ -92,6 +92,51 @@ fn a_commit_that_changes_nothing_releases_nothing_and_a_fix_may_take_the_sick_wa
 }
 
 #[test]
+fn a_service_that_fails_after_its_rollout_blocks_only_its_dependents() {
+    let needs = format!("wave: 3, {}", on("db"));
+    let all = |v| {
+        [
+            ("db", "", 1),
+            ("api", "wave: 1", v),
+            ("web", "wave: 2", v),
+            ("report", &*needs, v),
+        ]
+    };
+    let mut world = World::of(&all(1));
+    let db = world.live("db");
+    // The commit also moves it within its file.
+    (db.health, db.good_generation, db.origin) = (Health::Degraded, db.generation, None);
+    world.commit(&all(2));
+    assert_eq!(world.finish(), ["api", "web"]);
+    assert!(world.why("report").contains("db (dependsOn)"));
+}
+
+#[test]
+fn a_service_that_fails_during_its_own_revision_blocks_later_waves() {
+    let mut world = World::default();
+    world.commit(&[("db", "", 1), ("web", "wave: 1", 1)]);
+    world.pass();
+    let db = world.live("db");
+    (db.health, db.good_generation) = (Health::Degraded, db.generation);
+    assert_eq!(world.finish(), NOTHING);
+}
+
+#[test]
+fn a_failed_run_of_an_unchanged_cron_job_blocks_no_wave() {
+    let files = |version| {
+        let cron = manifest(("report", "", 1)).replace("Service", "CronJob");
+        let web = manifest(("web", "wave: 1", version));
+        load_texts(&[("a.yaml".to_owned(), cron), ("b.yaml".to_owned(), web)])
+    };
+    let mut world = World::default();
+    world.commit_loaded(files(1));
+    world.finish();
+    world.live("report").health = Health::Degraded;
+    world.commit_loaded(files(2));
+    assert_eq!(world.finish(), ["web"]);
+}
+
+#[test]
 fn the_newest_revision_takes_the_place_of_one_that_never_becomes_healthy() {
     let mut world = World::of(&[("db", "", 1), ("web", "wave: 1", 1)]);
     world.commit(&[("db", "", 2), ("web", "wave: 1", 2)]);

@@ -192,6 +192,7 @@ fn said(order: Order) -> Override {
         reason: String::new(),
         at: WallTime(1),
         lasts: None,
+        by_team: false,
     }
 }
 

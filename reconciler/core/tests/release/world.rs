@@ -29,7 +29,7 @@ static KINDS: LazyLock<Kinds> = LazyLock::new(|| {
     let description = Description {
         name: "both".to_owned(),
         version: "0.1.0".to_owned(),
-        kinds: vec![kind("Service"), kind("Job")],
+        kinds: vec![kind("Service"), kind("Job"), kind("CronJob")],
         config_schema: None,
     };
     Kinds::new([("both", &description)]).0
@@ -133,6 +133,7 @@ impl World {
         }
         for object in plan.to_stage(&self.loaded) {
             let mut live = accepted(object);
+            live.revision.clone_from(&self.revision);
             let before = self.observed.get(&object.key);
             if let Some(same) = before.filter(|before| before.spec == live.spec) {
                 (live.generation, live.health) = (same.generation, same.health);

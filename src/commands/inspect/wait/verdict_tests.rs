@@ -135,6 +135,7 @@ fn a_pending_change_to_a_suspended_object_fails_the_wait() {
         reason: "load".to_owned(),
         at: WallTime(0),
         lasts: None,
+        by_team: false,
     };
     let kept = json!([{"object": web, "reason": "Suspended", "message": suspension.to_string()}]);
     let is_no = |overrides: &[Override], wanted: &str| {
@@ -171,6 +172,7 @@ fn an_object_is_not_healthy_until_the_pinned_revision_is_applied() {
             reason: "bad release".to_owned(),
             at: WallTime(0),
             lasts: None,
+            by_team: false,
         };
         let mut report = report(json!({"overrides": [pin]}), json!({"source": "dev"}));
         report.sources = report.source.iter().cloned().collect();

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use kelson_model::code::Code;
-use kelson_model::declared::{ApprovalMode, Tenancy, declares_source};
+use kelson_model::declared::{ApprovalMode, Tenancy, declares_source, selection_digest};
 use kelson_model::drift;
 use kelson_model::history::{Happening, Outcome};
 use kelson_model::id::Digest;
@@ -221,7 +221,15 @@ pub(crate) fn apply(
     let mut overrides = source.overrides.clone();
     overrides
         .retain(|it| !matches!(&it.order, Order::Approve(plan) if command.released.contains(plan)));
+    let selection = match state.cluster_version >= 4 && (is_new || is_confirmed) {
+        true => selection_digest(&command.source, |key| {
+            let object = state.objects.get(key)?;
+            Some((&object.spec, object.source.as_deref()))
+        }),
+        false => source.selection.clone(),
+    };
     state.put_source(SourceRecord {
+        selection,
         overrides,
         fate: source.fate.filter(|_| is_same),
         consent: command.consent.clone(),

@@ -28,6 +28,12 @@ pub(crate) fn apply(
         .iter()
         .position(|it| order.replaces(&it.order));
     let before = before.map(|place| record.overrides.remove(place));
+    let by_team = command.by_team && state.cluster_version >= 4;
+    if let Some(binding) = before.as_ref().filter(|it| by_team && it.binds_team()) {
+        let message = format!("permission denied: {source} is {binding}");
+        let hint = "ask a cluster-wide operator: a namespace role cannot change their override";
+        return Err(refusal(Code::Denied, message, hint));
+    }
     let (outcome, order, message) = match (command.lifts, before) {
         (true, Some(before)) => {
             let message = before.order.lifted_message();
@@ -45,6 +51,7 @@ pub(crate) fn apply(
                 reason: command.reason.chars().take(Override::MAX_REASON).collect(),
                 at: context.wall,
                 lasts: command.lasts,
+                by_team,
             };
             let message = new.to_string();
             record.overrides.push(new);

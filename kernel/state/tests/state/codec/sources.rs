@@ -88,6 +88,7 @@ pub(super) fn commands() -> Vec<Command> {
             reason: "it leaks".to_owned(),
             lasts: Some(Millis(60_000)),
             soak: Some(Millis(1)),
+            by_team: false,
         }),
         Command::RecordFate(RecordFate {
             source: source.clone(),

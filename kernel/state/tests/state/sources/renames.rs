@@ -91,6 +91,7 @@ fn nothing_is_renamed_that_is_elsewhere_is_suspended_or_would_get_the_volumes_of
         reason: "it leaks".to_owned(),
         lasts: None,
         soak: None,
+        by_team: false,
     }));
     let www = moved(&service("www"), "web", spec("a", 1));
     let suspended = world.stage(SOURCE, vec![www], Vec::new());

@@ -41,5 +41,6 @@ pub(crate) fn order(source: &str, order: Order) -> SetOverride {
         reason: "it leaks".to_owned(),
         lasts: None,
         soak: None,
+        by_team: false,
     }
 }

@@ -192,6 +192,10 @@ fn schema(title: &str, description: &str, required: &str, mut own: Value) -> Val
                 },
             },
         },
+        "prune": {
+            "description": "With `confirm`, deleting any object that no manifest declares needs confirmation. Default: `auto`.",
+            "type": "string", "enum": ["auto", "confirm"],
+        },
         "onRemove": {
             "description": "When the source is removed, orphan its objects, or delete those with `prune: auto` after confirmation.",
             "type": "string", "enum": ["orphan", "delete"], "default": "orphan",

@@ -80,7 +80,6 @@ pub fn commit_warnings(loaded: &LoadedCommit, kinds: &Kinds) -> Vec<Fault> {
         &Default::default(),
     ));
     found.extend(shadowed_rules(loaded, kinds));
-    found.extend(blocking_cron_jobs(loaded));
     for object in loaded.objects.iter() {
         if let Some(kind) = kinds.get(&object.desired.key.kind) {
             found.extend(unexpanded(object, kind.reader()));
@@ -114,29 +113,6 @@ pub fn commit_warnings(loaded: &LoadedCommit, kinds: &Kinds) -> Vec<Fault> {
         ));
     }
     found
-}
-
-/// Warns of CronJobs that later waves wait for. A run can fail at any time, and then blocks an
-/// unrelated release until another one succeeds.
-fn blocking_cron_jobs(loaded: &LoadedCommit) -> impl Iterator<Item = Fault> {
-    let waves = loaded.objects.iter().map(|it| it.desired.lifecycle.wave);
-    let last = waves.max().unwrap_or_default();
-    let early = loaded
-        .objects
-        .iter()
-        .filter(move |it| it.desired.key.kind == "CronJob" && it.desired.lifecycle.wave < last);
-    early.map(move |object| {
-        let (key, wave) = (&object.desired.key, object.desired.lifecycle.wave);
-        diagnostic_at(
-            object,
-            "/metadata/name",
-            Code::SuspiciousValue,
-            format!("a failed run of {key} blocks every change in the waves after {wave}"),
-            format!(
-                "give it `lifecycle: {{wave: {last}}}`; objects that need it can use `dependsOn`"
-            ),
-        )
-    })
 }
 
 /// Finds commands that contain whitespace and are not files of the same task.

@@ -98,6 +98,8 @@ pub(super) struct GraphNode<'a> {
     pub(super) missing_peer: Option<(usize, Option<String>)>,
     /// A Route that must leave it before its change is applied.
     pub(super) serves_route: Option<usize>,
+    /// Whether it is unhealthy for a reason other than a release, and so blocks no later wave.
+    pub(super) has_unrelated_failure: bool,
 }
 
 impl GraphNode<'_> {
@@ -183,6 +185,9 @@ impl<'a> ReleaseGraph<'a> {
                 node.rank = None;
             }
         }
+        for node in &mut graph.all {
+            node.has_unrelated_failure = has_unrelated_failure(node, context);
+        }
         for (key, delay) in &loaded.delayed {
             if let Some(node) = graph.get_mut(key).filter(|it| it.state.is_pending()) {
                 node.delay = Some(&delay.message);
@@ -240,6 +245,7 @@ impl<'a> ReleaseGraph<'a> {
                 new_backend: None,
                 missing_peer: None,
                 serves_route: None,
+                has_unrelated_failure: false,
             });
             self.all.len() - 1
         })
@@ -326,6 +332,23 @@ impl<'a> ReleaseGraph<'a> {
             .map(|dependency| (self.include(dependency.key(by), observed), dependency.until));
         named.collect()
     }
+}
+
+/// Whether an unhealthy object had finished its release before this revision. Being unchanged is
+/// not enough, or any commit would release the waves behind a failed rollout. Other kinds do not
+/// record a completed rollout: a Stateful's good generation is merely the one that it has accepted.
+fn has_unrelated_failure(node: &GraphNode<'_>, context: PlanContext<'_>) -> bool {
+    let (ObjectState::Current(health), Some(live)) = (node.state, node.live) else {
+        return false;
+    };
+    let was_released = match live.key.kind.as_str() {
+        "Service" => live.good_generation == live.generation,
+        "CronJob" => health == Health::Degraded,
+        _ => false,
+    };
+    was_released
+        && !matches!(health, Health::Healthy | Health::Suspended)
+        && live.revision.as_ref() != context.revision
 }
 
 /// Whether a step applies a commit's change, as opposed to a position update or a drift correction.

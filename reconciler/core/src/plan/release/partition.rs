@@ -12,7 +12,7 @@ use super::{confirmation, hooks, policy_peers};
 use crate::manifest::LoadedCommit;
 use crate::order::{Rank, is_ordered};
 use crate::plan::comparison::Comparison;
-use crate::plan::model::{Plan, PlanContext, SkipReason, is_owned_by, line};
+use crate::plan::model::{Plan, PlanContext, SkipReason, StepKind, is_owned_by, line};
 
 /// Keeps in a plan only the steps that can run now. The others move to [`Plan::later`], each with a
 /// report line, and due hooks get steps. Call it once, after
@@ -111,6 +111,13 @@ fn defer_steps(
                 later.push((waits.order(at), step));
             }
         }
+    }
+    if !later.is_empty() {
+        // Recording a new position would make the object part of this revision, and so a blocker.
+        plan.steps.retain(|step| {
+            let node = graph.find(&step.object).and_then(|at| graph.get(at));
+            step.kind != StepKind::Move || !node.is_some_and(|it| it.has_unrelated_failure)
+        });
     }
     later.sort_by_key(|(order, _)| *order);
     let mut last = None;

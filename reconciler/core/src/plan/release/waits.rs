@@ -131,6 +131,8 @@ struct Blockers<'a> {
     graph: &'a ReleaseGraph<'a>,
     /// Unfinished desired objects, by rank.
     ranks: BTreeMap<Rank, usize>,
+    /// Those of them that block the changes of later waves.
+    gates: BTreeMap<Rank, usize>,
     /// Deletions and unfinished desired objects, by wave. They block the deletions of lower waves.
     waves: BTreeMap<i32, usize>,
     /// An unfinished `before` hook.
@@ -154,6 +156,7 @@ impl<'a> Blockers<'a> {
         let mut blockers = Self {
             graph,
             ranks: BTreeMap::new(),
+            gates: BTreeMap::new(),
             waves: BTreeMap::new(),
             hook: None,
             downloading: BTreeMap::new(),
@@ -200,6 +203,9 @@ impl<'a> Blockers<'a> {
             Rank::OnFailure => return,
         }
         keep(self.ranks.entry(rank).or_insert(at));
+        if !node.has_unrelated_failure {
+            keep(self.gates.entry(rank).or_insert(at));
+        }
     }
 
     fn change_wait(&self, node: &GraphNode<'_>) -> Option<Wait> {
@@ -207,7 +213,10 @@ impl<'a> Blockers<'a> {
             return Some(Wait::Download);
         }
         let rank = node.rank.filter(|rank| *rank != Rank::OnFailure);
-        let lower = rank.and_then(|rank| self.ranks.range(..rank).next_back());
+        let lower = rank.and_then(|rank| match rank {
+            Rank::Wave(..) => self.gates.range(..rank).next_back(),
+            Rank::After(_) | Rank::OnFailure => self.ranks.range(..rank).next_back(),
+        });
         let removal = self
             .removal
             .filter(|_| matches!(rank, Some(Rank::After(_))));
