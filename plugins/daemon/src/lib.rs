@@ -1,9 +1,11 @@
 //! The scheduler of `kind: Daemon`, which runs one task on each eligible agent.
 //!
-//! This crate defines the manifest. The kernel decides which agents are eligible and when a drain
-//! reaches the task, and the SDK's `Slots` restarts and updates the tasks.
+//! This crate defines the manifest and decides when to roll back. The kernel decides which agents
+//! are eligible and when a drain reaches the task, and the SDK's `Slots` restarts and updates the
+//! tasks.
 
 mod daemon;
+mod rollback;
 
 use kelson_sdk::Framework;
 

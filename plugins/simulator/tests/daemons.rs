@@ -12,7 +12,7 @@ use crate::built_in::{Way, World, each_way, key};
 const LOGS: &str = "Daemon/logs";
 
 /// The generations that run, by slot.
-fn generations(world: &World) -> Vec<u64> {
+pub(crate) fn generations(world: &World) -> Vec<u64> {
     let tasks = world.tasks(LOGS).into_iter();
     let tasks = tasks.map(|(_, id)| world.cluster.state.tasks.get(id).unwrap());
     tasks.map(|task| task.generation()).collect()

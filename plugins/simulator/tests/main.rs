@@ -9,6 +9,7 @@ mod capabilities;
 mod choosing;
 mod containers;
 mod cron_jobs;
+mod daemon_rollbacks;
 mod daemons;
 mod disruption;
 mod fairness;

@@ -31,7 +31,7 @@ fn updated(name: &str, mut spec: Value) -> (World, Vec<(u32, kelson_model::id::T
     (world, old)
 }
 
-fn roll_back(world: &mut World, name: &str, to: UndoTarget) {
+pub(crate) fn roll_back(world: &mut World, name: &str, to: UndoTarget) {
     let state = &world.cluster.state;
     let plan = plan_undo(state, &state.objects[&key(name)], to).unwrap();
     let undo = UndoRollout {

@@ -146,6 +146,12 @@ impl<'a, 'b> Work<'a, 'b> {
         self.memo.status = Some(status);
     }
 
+    /// The status last passed to [`Self::say`] on this value, for example by
+    /// [`Slots::keep`](crate::Slots::keep).
+    pub fn status(&self) -> Option<&Status> {
+        self.memo.status.as_ref()
+    }
+
     /// Says why the workload cannot be looked after.
     pub(crate) fn give_up(&mut self, message: String) {
         self.say(Status {

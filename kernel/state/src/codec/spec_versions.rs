@@ -106,6 +106,7 @@ fn check(state: &State, key: &ObjectKey, spec: &Value) -> Result<(), Refusal> {
         (NAMESPACE, "/maxLimits", LIMITS_SINCE),
         ("Service", "/restart/policy", 4),
         ("Service", "/startOrder", 4),
+        ("Daemon", "/update/onFailure", 4),
     ] {
         if key.kind == kind && spec.pointer(field).is_some() {
             require(state, since, &format!("'{field}' of {key}"))?;

@@ -141,7 +141,7 @@ pub(crate) fn checked_target<'a>(
 }
 
 fn is_rolling_out(state: &State, object: &Object) -> bool {
-    if has_rollout_steps(state, object) {
+    if tracks_good_version(state, object) {
         return object.good_generation != object.generation;
     }
     let restores = object
@@ -159,18 +159,23 @@ fn is_rolling_out(state: &State, object: &Object) -> bool {
         && (status.generation != object.generation || status.rollout != RolloutState::Complete)
 }
 
-/// Whether it is a built-in Service, whose rollouts lead from the good generation to the newest.
-/// Other schedulers give the good generation their own meaning, so only they may set it.
-fn has_rollout_steps(state: &State, object: &Object) -> bool {
+/// Whether its rollouts lead from the good generation to the newest, as those of a built-in Service
+/// or a Daemon with rollbacks do. Other schedulers give the good generation their own meaning, so
+/// only they may set it.
+fn tracks_good_version(state: &State, object: &Object) -> bool {
     let framework = state.framework_for(&object.key.kind, &object.key.namespace);
-    object.key.kind == "Service" && framework.is_some_and(|it| it.is_built_in)
+    let kind = &object.key.kind;
+    (kind == "Service" || kind == "Daemon" && object.good_generation > 0)
+        && framework.is_some_and(|it| it.is_built_in)
 }
 
 /// Marks the newest generation as a rollback. A proven version is good from the start, so it
 /// passes no canary step and is never rolled back to the version that it replaces.
 pub(crate) fn mark_restored(state: &State, object: &mut Object, target: &Generation) {
     object.record_restored(target);
-    if has_rollout_steps(state, object) && object.good_generation > 0 && !object.is_unproven(target)
+    if tracks_good_version(state, object)
+        && object.good_generation > 0
+        && !object.is_unproven(target)
     {
         object.set_good_generation(object.generation);
     }
