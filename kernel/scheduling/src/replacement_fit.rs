@@ -161,9 +161,11 @@ pub(crate) fn capacity_flags(
         let is_counted = own
             .iter()
             .any(|it| it.template_id() == successor.template_id);
+        let frees_domain =
+            template.placement.across_versions == Some(true) && domains.allow_replacement(agent);
         let is_in_place = is_free
             || !own.is_empty()
-                && (is_counted || domains.allow(agent))
+                && (is_counted || frees_domain || domains.allow(agent))
                 && fits(&successor.capacity_after(agent, &successor.next_to_stop(own)));
         let are_all_in_place = is_in_place
             && has_quota_for_all

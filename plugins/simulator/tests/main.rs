@@ -3,6 +3,7 @@
 //! One program, so that it is linked once. A file that is not named here is not tested, which
 //! `cargo xtask layers` refuses.
 
+mod across_versions;
 mod autoscale;
 mod built_in;
 mod capabilities;

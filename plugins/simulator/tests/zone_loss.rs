@@ -3,6 +3,7 @@
 #![expect(clippy::unwrap_used, clippy::indexing_slicing, reason = "tests")]
 
 use kelson_model::agent::{AgentDescription, AgentState, PortRange};
+use kelson_model::capability::Capability;
 use kelson_model::id::AgentId;
 use kelson_model::member::MemberRow;
 use kelson_model::quantity::{Bytes, MilliCpus, Millis};
@@ -18,13 +19,17 @@ use crate::built_in::{Way, World, key};
 use crate::disruption::deploy;
 
 /// Zones a, b and c, each with two nodes of four CPUs.
-fn zones() -> World {
+pub(crate) fn zones() -> World {
     let mut world = World::new(Way::Warm, 0);
     world
         .cluster
         .apply(Command::SetClusterVersion(SetClusterVersion { version: 4 }));
     for (number, zone) in (1..).zip(["a", "a", "b", "b", "c", "c"]) {
-        let attributes = [("zone", zone), (VOLUMES_ATTRIBUTE, "bind")];
+        let attributes = [
+            ("zone", zone),
+            (VOLUMES_ATTRIBUTE, "bind"),
+            (Capability::TEMPLATE_V4.attribute, "supported"),
+        ];
         let agent = AgentDescription {
             name: format!("n{number}"),
             address: format!("192.0.2.{number}"),

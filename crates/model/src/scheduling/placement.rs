@@ -23,6 +23,9 @@ pub struct Rules {
     /// Soft constraints, the most important first.
     #[serde(default)]
     pub preferences: Vec<Constraint>,
+    /// If `true`, `unique` and `maxPer` also count the tasks of other versions.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub across_versions: Option<bool>,
 }
 
 /// How tasks are distributed over agents.

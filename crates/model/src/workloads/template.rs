@@ -535,6 +535,7 @@ impl TaskTemplate {
                 ..self.unreachable
             },
             placement: Rules {
+                across_versions: self.placement.across_versions,
                 constraints: self.placement.constraints.clone(),
                 ..Rules::default()
             },

@@ -344,9 +344,16 @@ pub(super) fn explain_with(
         let (constraints, others) = (constraints.join(", "), in_brackets(&filter.ruled_out));
         let hint =
             full_value(&domains, &filter.left).unwrap_or_else(|| fixes::for_topology(&template));
+        let (versions, rollout_hint) = match template.placement.across_versions {
+            Some(true) => (
+                "any version",
+                "; a rollout without a spare agent needs update.maxUnavailable",
+            ),
+            Some(false) | None => ("this version", ""),
+        };
         let message = format!(
-            "{tasks} {wait}: every agent with free capacity already has the most tasks of this \
-             version allowed ({constraints}){others}{hint}"
+            "{tasks} {wait}: every agent with free capacity already has the most tasks of \
+             {versions} allowed ({constraints}){others}{hint}{rollout_hint}"
         );
         return line("Constraints", message);
     }

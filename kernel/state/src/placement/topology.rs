@@ -3,7 +3,8 @@
 //!
 //! Only tasks that have the same template and are not leaving their agent count, so that a rolling
 //! update or a drain does not block itself. A slot with volumes and no such task counts on its
-//! volumes' agent, where its next task will run.
+//! volumes' agent, where its next task will run. With `acrossVersions`, `maxPer` also counts the
+//! tasks of other versions until they have terminated.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -132,8 +133,14 @@ impl TopologyConstraints {
             return Self::default();
         }
         let on_agents = tasks_by_agent(state, demand, template);
+        let outdated = other_versions_by_agent(state, demand, template);
         for domain in &mut domains {
-            for (agent, count) in on_agents.iter().chain(offered.into_iter().flatten()) {
+            let outdated = matches!(domain.bound, Bound::MaxPer(_)).then_some(&outdated);
+            for (agent, count) in [Some(&on_agents), offered, outdated]
+                .into_iter()
+                .flatten()
+                .flatten()
+            {
                 let agent = state.agents.get(agent);
                 if let Some(value) = agent.and_then(|agent| attribute(agent, &domain.attribute)) {
                     *domain.counts.entry(value.to_owned()).or_default() += count;
@@ -158,6 +165,14 @@ impl TopologyConstraints {
     /// Whether an agent may take one more task. A rejected agent stays rejected for this round.
     pub fn allow(&self, agent: &Agent) -> bool {
         self.domains.iter().all(|domain| domain.allows(agent))
+    }
+
+    /// Like [`Self::allow`], once a task that `acrossVersions` counts there has terminated.
+    pub fn allow_replacement(&self, agent: &Agent) -> bool {
+        self.domains.iter().all(|domain| match domain.bound {
+            Bound::MaxPer(_) => !domain.is_exceeded_at(agent),
+            Bound::Even(_) | Bound::One(_) => domain.allows(agent),
+        })
     }
 
     /// Lets a `cluster` constraint without tasks accept any value. In preemption, the current free
@@ -310,6 +325,30 @@ fn tasks_by_agent(
     let empty = homes.filter(|(slot, _)| !slots.contains(slot) && (is_alone || has_own(*slot)));
     for agent in empty.filter_map(|(_, agent)| agent) {
         *on_agents.entry(agent).or_default() += 1;
+    }
+    on_agents
+}
+
+/// The number of tasks per agent that only `acrossVersions` counts, including stopping ones.
+fn other_versions_by_agent(
+    state: &State,
+    demand: &Demand,
+    template: &TaskTemplate,
+) -> BTreeMap<AgentId, u32> {
+    let mut on_agents = BTreeMap::new();
+    if template.placement.across_versions == Some(true)
+        && let Some(object) = state.object_of(demand.workload)
+        && let Some(generation) = object.generation_of(demand.generation)
+    {
+        let outdated = state.live_tasks_of(demand.workload).filter(|task| {
+            task.template() == demand.template
+                && !generation.template_ids.contains(&task.template_id())
+                // A slot with volumes is already counted on their agent.
+                && requested_volumes(state, &object.key, task.slot(), &template.volumes).is_empty()
+        });
+        for task in outdated {
+            *on_agents.entry(task.agent()).or_default() += 1;
+        }
     }
     on_agents
 }
