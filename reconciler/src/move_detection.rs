@@ -16,8 +16,7 @@ use kelson_reconciler_core::plan::{Plan, Reservation, ReservationCause, StepKind
 
 use crate::load::desired::DesiredState;
 use crate::observed::mirror::Mirror;
-use crate::packages::InstancePath;
-use crate::source::{GitSource, Limits, ManifestSource, Remnants, Search};
+use crate::source::{GitSource, Limits, Search};
 
 /// Maximum number of revisions that a plan is compared with to find moved files.
 const MAX_COMPARISONS: usize = 16;
@@ -262,33 +261,6 @@ impl Deletions {
                     cause: ReservationCause::MovedOut(file.path.clone()),
                     source: self.source.clone(),
                 })
-            }));
-        }
-        reserved
-    }
-
-    /// Reserves the objects whose manifest, or whose package's overlay, is empty or commented out.
-    pub(crate) fn emptied(&self, files: &dyn ManifestSource) -> Vec<Reservation> {
-        let mut by_file: BTreeMap<String, Vec<&ObjectKey>> = BTreeMap::new();
-        for key in &self.keys {
-            let live = self.mirror.objects().get(key);
-            if let Some(origin) = live.and_then(|it| it.origin.as_ref()) {
-                let overlay = InstancePath::containing(&origin.file).map(|it| it.overlay());
-                for path in overlay.into_iter().chain([origin.file.clone()]) {
-                    by_file.entry(path).or_default().push(key);
-                }
-            }
-        }
-        let mut reserved = Vec::new();
-        for (path, keys) in by_file {
-            let Some(remnants) = Remnants::read(files, &path) else {
-                continue;
-            };
-            let keys = keys.into_iter().filter(|key| remnants.covers(key));
-            reserved.extend(keys.map(|key| Reservation {
-                object: key.clone(),
-                cause: ReservationCause::Emptied(path.clone()),
-                source: self.source.clone(),
             }));
         }
         reserved

@@ -342,7 +342,6 @@ fn reservations(
     let git = git.as_ref();
     let mut reserved =
         deletions.with_skipped(findings, git, |it| skipped_files(files, git, &it).into());
-    reserved.extend(deletions.emptied(files));
     reserved.retain(|it| it.cause.is_certain());
     reserved.into_iter().collect()
 }

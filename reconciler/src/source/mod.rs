@@ -24,7 +24,6 @@ mod commits;
 mod contents;
 mod delta;
 mod edited;
-mod emptied;
 mod entries;
 mod error;
 mod git;
@@ -48,7 +47,6 @@ mod work_tree;
 pub(crate) mod tests;
 
 pub use edited::{EditedSource, Edits};
-pub(crate) use emptied::Remnants;
 pub use error::SourceError;
 pub use git::{CommitFiles, GitSource, Tip};
 pub use history::CommitInfo;

@@ -144,7 +144,7 @@ fn is_in_dot_directory(directory: &str, path: &str) -> bool {
     parents.any(|it| is_skipped_directory(it.as_bytes()))
 }
 
-pub(super) fn is_ignored(source: &dyn ManifestSource, directory: &str, path: &str) -> bool {
+fn is_ignored(source: &dyn ManifestSource, directory: &str, path: &str) -> bool {
     let mut stack = IgnoreStack::default();
     for parent in directories_down_to(path).filter(|it| *it != path) {
         let is_inside = parent != directory && below(parent, directory).is_some();

@@ -69,7 +69,6 @@ impl SiblingManifests {
             });
             let mut reserved =
                 deletions.with_skipped(findings, Some(&git), |it| reader.skipped(&revision, it));
-            reserved.extend(deletions.emptied(&git.at(revision.clone())));
             if reads_tip
                 && let Ok(Tip::Commit(tip)) = git.tip()
                 && tip != revision

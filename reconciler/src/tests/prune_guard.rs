@@ -186,41 +186,6 @@ fn redeclare(it: &SteppedLoop, spec: Value) {
 }
 
 #[tokio::test]
-async fn an_emptied_or_commented_manifest_is_held_until_it_is_removed() {
-    let commented = format!(
-        "# Off: see below.\n# {}",
-        service("web", 1).replace('\n', "\n# ")
-    );
-    let other = format!("# Replaces the Service web.\n{}", service("other", 1));
-    for text in ["", "---\n", &commented, &format!("{other}---\n{commented}")] {
-        let mut it = SteppedLoop::new().await;
-        it.stand.commit(&[("web.yaml", text)]);
-        assert_outcome(&mut it, Some("PruneGuard"), true).await;
-        it.stand.commit(&[("web.yaml", &other)]);
-        assert_outcome(&mut it, None, false).await;
-    }
-}
-
-#[tokio::test]
-async fn an_emptied_package_overlay_is_held_until_it_is_confirmed() {
-    let mut it = SteppedLoop::new().await;
-    let repository = &it.stand.repository;
-    repository.write("packages/web/.kelsonignore", "/*\n");
-    repository.write("packages/web/app.yaml", service("web", 1));
-    repository.write(
-        "packages/web.yaml",
-        "apiVersion: kelson/v1\nkind: Overlay\nmetadata: {name: web}\n\
-         spec: {deploy: true, bases: [web/app.yaml]}\n",
-    );
-    it.stand.remove(&["web.yaml"]);
-    assert_outcome(&mut it, None, true).await;
-    it.stand.commit(&[("packages/web.yaml", "")]);
-    assert_outcome(&mut it, Some("PruneGuard"), true).await;
-    it.stand.kernel.confirm("PruneGuard");
-    assert_outcome(&mut it, None, false).await;
-}
-
-#[tokio::test]
 async fn a_source_with_prune_confirm_holds_any_deletion() {
     let mut it = SteppedLoop::for_environment().await;
     redeclare(&it, json!({"prune": "confirm"}));

@@ -268,11 +268,6 @@ fn in_skipped_file<'a>(
             ReservationCause::MovedOut(path) => format!(
                 "its manifest moved to {path}, outside the manifest directories: to keep it, move it back"
             ),
-            ReservationCause::Emptied(path) => {
-                return Some(format!(
-                    "{key} {SKIPPED_FILE} its manifest in {path} is empty or commented out: to keep it, restore the manifest; to delete it, confirm or remove the manifest"
-                ));
-            }
             _ => return None,
         };
         Some(format!(

@@ -54,8 +54,6 @@ pub enum ReservationCause {
     Skipped(String),
     /// The same for a new file outside all manifest directories.
     MovedOut(String),
-    /// The same for its own file, which is empty or has it only in comments.
-    Emptied(String),
 }
 
 impl ReservationCause {
@@ -63,12 +61,7 @@ impl ReservationCause {
     pub fn is_certain(&self) -> bool {
         matches!(
             self,
-            Self::Declared
-                | Self::Renamed
-                | Self::Linked
-                | Self::Skipped(_)
-                | Self::MovedOut(_)
-                | Self::Emptied(_)
+            Self::Declared | Self::Renamed | Self::Linked | Self::Skipped(_) | Self::MovedOut(_)
         )
     }
 
@@ -80,7 +73,7 @@ impl ReservationCause {
             Self::Unreadable => "has no errors: an invalid file may declare it",
             Self::Linked => "reads it: it is behind a symbolic link, which is not followed",
             Self::Starting => "has read its repository, which may declare it",
-            Self::Skipped(_) | Self::MovedOut(_) | Self::Emptied(_) => return None,
+            Self::Skipped(_) | Self::MovedOut(_) => return None,
         })
     }
 }
