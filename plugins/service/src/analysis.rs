@@ -20,7 +20,7 @@ pub struct Analysis {
     /// Tolerated increase of the mean latency, relative to the old version's. 10ms more is always
     /// tolerated.
     pub max_latency_increase: String,
-    /// Requests that each version needs before the step can pass or fail.
+    /// Requests that each version needs before the step can pass.
     #[schemars(range(min = 20))]
     pub min_requests: u32,
     /// How long requests are ignored after the new tasks have become available.

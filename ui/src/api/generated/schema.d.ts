@@ -3512,7 +3512,7 @@ export interface components {
         /** @enum {string} */
         ScaleMetric: "cpu" | "concurrency" | "requestsPerSecond" | "query";
         /** @enum {string} */
-        ScaleReason: "load" | "burst" | "activation" | "idle" | "bounds";
+        ScaleReason: "load" | "burst" | "activation" | "idle" | "bounds" | "unreachable";
         SearchResult: {
             id: string;
             name: string;
