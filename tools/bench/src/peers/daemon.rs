@@ -55,7 +55,10 @@ impl Daemon {
     ) -> Result<Self> {
         // The first line is a header.
         ensure!(
-            fs::read_to_string("/proc/thread-self/net/route")?.lines().count() <= 1,
+            fs::read_to_string("/proc/thread-self/net/route")?
+                .lines()
+                .count()
+                <= 1,
             "refusing to start {name}: this network namespace has routes"
         );
         let log = directory.path().join(format!("{name}.log"));

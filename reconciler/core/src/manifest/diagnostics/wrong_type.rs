@@ -164,7 +164,7 @@ impl TypeMismatch<'_> {
             .get("default")
             .or(self.schema.pointer("/examples/0"))?
             .as_str()?;
-        let is_percentage = example.strip_suffix('%')?.parse::<f64>().is_ok();
+        let is_percentage = example.ends_with('%');
         (is_percentage && !self.expects("integer")).then_some(example)
     }
 

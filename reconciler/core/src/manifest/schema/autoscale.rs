@@ -13,7 +13,7 @@ pub(super) fn add_field(kind: &mut Value) {
 }
 
 fn schema() -> Value {
-    let target = |description: &str| json!({"description": description, "type": "number", "minimum": 0.001, "maximum": 1_000_000_000_000_u64});
+    let target = |description: &str| json!({"description": description, "type": "number", "minimum": 0, "maximum": 1_000_000_000_000_u64});
     json!({
         "description": "Sets the number of instances from the load. With several metrics, the highest count applies.",
         "type": "object",
