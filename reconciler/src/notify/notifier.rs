@@ -246,7 +246,7 @@ async fn run_dispatcher(
     let mut queues: BTreeMap<String, mpsc::Sender<QueuedNotification>> = BTreeMap::new();
     let mut workers = JoinSet::new();
     let fetcher = Arc::new(OnceCell::new());
-    while let Some(notification) = inbox.recv().await {
+    while let Some(mut notification) = inbox.recv().await {
         let name = notification.recipient.to.clone();
         let (named, event) = (
             ReceiverDirectory::named(&credentials, &name),
@@ -257,6 +257,11 @@ async fn run_dispatcher(
             directory.admit(&event.source).map(|()| directory)
         });
         match admitted.await {
+            // The recipient has not subscribed to this event, so it does not count as dropped.
+            Err(why) if notification.audience != Audience::Any => {
+                tracing::warn!(receiver = truncate(&name, 100), %why, "cannot update pending commits");
+                notification.is_settled = true;
+            }
             Err(why) => notification.discard(&why.to_string()),
             Ok(directory) => notification.enqueue(queues.entry(name).or_insert_with(|| {
                 let (queue, notifications) = mpsc::channel(limits.queue.max(1));
