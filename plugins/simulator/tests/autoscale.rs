@@ -391,7 +391,7 @@ fn an_invalid_policy_is_rejected_at_its_field() {
             "/autoscale: has no metric",
         ),
         (
-            json!({"autoscale": {"max": 2, "cpu": 70}}),
+            json!({"autoscale": {"max": 2, "cpu": "70"}}),
             "/autoscale/cpu: must be a percentage",
         ),
         (
