@@ -11,7 +11,7 @@ use super::stage::Stage;
 const POLICY: &str = "min: 0, max: 20, concurrency: 1, scaleDownAfter: 3s";
 const CLIENTS: usize = 30;
 
-/// Removes the Service afterwards, because a later act uses its host.
+/// Moves the Route to another host afterwards, because a later act uses `localhost`.
 pub(crate) fn autoscale(stage: &mut Stage) -> Result<()> {
     let prepared = registry(stage).and_then(|it| Ok((autoscaled::push_image(&it)?, it)));
     let Some((image, _registry)) = unless_unavailable(prepared)? else {
@@ -42,8 +42,12 @@ pub(crate) fn autoscale(stage: &mut Stage) -> Result<()> {
     stage.saw(&format!(
         "all {requests} requests succeeded, and it is back at zero"
     ));
-    stage.repo.remove(autoscaled::FILE)?;
-    stage.settle(&stage.commit("remove it")?).map(drop)
+    stage
+        .repo
+        .edit(autoscaled::FILE, "[localhost]", "[elastic.localhost]")?;
+    stage
+        .settle(&stage.commit("give it its own host")?)
+        .map(drop)
 }
 
 fn wait_for_count(stage: &Stage, count: u64) -> Result<()> {
