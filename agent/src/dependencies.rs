@@ -75,12 +75,16 @@ impl Dependencies {
             let holder = holder.to_owned();
             match blocking(move || cache.lookup(&lockfile, &holder)).await? {
                 Lookup::Ready(directory) => return Ok(directory),
-                Lookup::Missing(installation) => return self.install(*installation, report).await,
-                Lookup::Busy if has_reported => {}
-                Lookup::Busy => {
-                    report("waiting for another task's installation");
-                    has_reported = true;
+                // It must not wait with the entry's lock: a running client may need that entry.
+                Lookup::Missing(installation) => {
+                    if let Ok(_permit) = self.clients.try_acquire() {
+                        return Self::install(*installation, report).await;
+                    }
                 }
+                Lookup::Busy => {}
+            }
+            if !std::mem::replace(&mut has_reported, true) {
+                report("waiting for another task's installation");
             }
             sleep(POLL_INTERVAL).await;
         }
@@ -88,12 +92,10 @@ impl Dependencies {
     }
 
     async fn install(
-        &self,
         installation: Installation,
         report: &(dyn Fn(&str) + Sync),
     ) -> Result<PathBuf, Error> {
         report("starting the client");
-        let _permit = self.clients.acquire().await;
         let (cancel, (sender, mut lines)) = (CancelOnDrop::default(), mpsc::channel(1));
         let cancelled = Arc::clone(&cancel.0);
         let installed = blocking(move || {

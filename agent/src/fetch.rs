@@ -58,6 +58,8 @@ pub(crate) struct Fetched {
     pub(crate) artifacts: Vec<(Artifact, CachedArtifact)>,
     /// The cache's directory for each of the step's dependencies.
     pub(crate) dependencies: Vec<(PlannedDependency, PathBuf)>,
+    /// The Java and Python that were fetched for those, because the node has none.
+    pub(crate) runtimes: Vec<PathBuf>,
     pub(crate) image: Option<Image>,
 }
 
@@ -99,6 +101,10 @@ impl Launcher {
             let fetched = self.fetch_step(order, step, previous, report).await;
             all.push(fetched.map_err(|error| step.annotate_error(error))?);
         }
+        if order.template.run.certificate().is_some() {
+            report("requesting its certificate".to_owned());
+            self.certificates.provide(order.task).await?;
+        }
         if order.is_container() {
             let images = all.iter().filter_map(|it| it.image.clone()).collect();
             save_images(&directory, images).map_err(|error| error.to_string())?;
@@ -129,18 +135,7 @@ impl Launcher {
                 cached.await.map_err(|error| error.to_string())?,
             ));
         }
-        let mut dependencies = Vec::new();
-        for dependency in &step.dependencies {
-            let label = format!(
-                "the {} dependency \"{}\"",
-                dependency.client, dependency.path
-            );
-            let progress = |line: &str| report(format!("installing {label}: {line}"));
-            let installed = self.install(order, dependency, &progress).await;
-            let directory =
-                installed.map_err(|error| format!("cannot install {label}: {error}"))?;
-            dependencies.push((dependency.clone(), directory));
-        }
+        let (dependencies, runtimes) = self.install(order, step, report).await?;
         let mut current = None;
         if previous.secrets.is_some() && previous.is_connected {
             let fetched =
@@ -156,16 +151,63 @@ impl Launcher {
             secrets,
             artifacts,
             dependencies,
+            runtimes,
             image,
         })
     }
 
+    /// Returns [`Fetched::dependencies`] and [`Fetched::runtimes`].
     async fn install(
         &self,
         order: &TaskOrder,
-        dependency: &PlannedDependency,
-        report: &(dyn Fn(&str) + Sync),
+        step: &StepPlan,
+        report: Report<'_>,
+    ) -> Result<(Vec<(PlannedDependency, PathBuf)>, Vec<PathBuf>), String> {
+        let label =
+            |it: &PlannedDependency| format!("the {} dependency \"{}\"", it.client, it.path);
+        let mut lockfiles = Vec::new();
+        for dependency in &step.dependencies {
+            let read = self.read_lockfile(dependency).await;
+            lockfiles
+                .push(read.map_err(|it| format!("cannot install {}: {it}", label(dependency)))?);
+        }
+        Lockfile::link(&mut lockfiles);
+        let (mut dependencies, mut runtimes) = (Vec::new(), Vec::new());
+        for (dependency, lockfile) in step.dependencies.iter().zip(lockfiles) {
+            let (label, runtime) = (
+                label(dependency),
+                self.dependencies.host().missing_runtime(&lockfile),
+            );
+            let directory = self
+                .install_lockfile(order, lockfile, &label, report)
+                .await?;
+            dependencies.push((dependency.clone(), directory));
+            // A container uses its image's runtimes.
+            if let Some(runtime) = runtime.filter(|_| step.run.image.is_none()) {
+                let label = format!("the runtime of {label}");
+                runtimes.push(
+                    self.install_lockfile(order, runtime, &label, report)
+                        .await?,
+                );
+            }
+        }
+        Ok((dependencies, runtimes))
+    }
+
+    async fn install_lockfile(
+        &self,
+        order: &TaskOrder,
+        lockfile: Lockfile,
+        label: &str,
+        report: Report<'_>,
     ) -> Result<PathBuf, String> {
+        let progress = |line: &str| report(format!("installing {label}: {line}"));
+        let holder = self.layout.task(order.task);
+        let installed = self.dependencies.get(lockfile, &holder, &progress).await;
+        installed.map_err(|error| format!("cannot install {label}: {error}"))
+    }
+
+    async fn read_lockfile(&self, dependency: &PlannedDependency) -> Result<Lockfile, String> {
         let mut text = String::new();
         match &dependency.lockfile {
             FileContent::Text(content) => text.push_str(content),
@@ -182,11 +224,7 @@ impl Launcher {
             }
             FileContent::Secret(_) => return Err("its lockfile is a secret".to_owned()),
         }
-        let lockfile =
-            Lockfile::parse(dependency.client, &text).map_err(|error| error.to_string())?;
-        let holder = self.layout.task(order.task);
-        let installed = self.dependencies.get(lockfile, &holder, report).await;
-        installed.map_err(|error| error.to_string())
+        Lockfile::parse(dependency.client, &text).map_err(|error| error.to_string())
     }
 
     async fn pull(

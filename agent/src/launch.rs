@@ -72,6 +72,8 @@ pub(crate) struct Launcher {
     shim_exe: PathBuf,
     pub(crate) isolates_by_default: bool,
     pub(crate) task_user: Option<Account>,
+    /// The node's attribute `zone`.
+    pub(crate) zone: Option<String>,
     pub(crate) logs: LogLimit,
     pub(crate) programs: Arc<ProgramDigests>,
     ports: PortGuard,
@@ -122,6 +124,7 @@ impl Launcher {
                 .to_owned(),
             isolates_by_default: config.isolates_by_default,
             task_user: config.task_user.clone(),
+            zone: config.attributes.get("zone").cloned(),
             logs: config.logs,
             programs: Arc::default(),
             ports: PortGuard {

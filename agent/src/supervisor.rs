@@ -203,6 +203,7 @@ impl Supervisor {
         let planned = order.plan_launch_on(
             if is_private { "0.0.0.0" } else { &self.host },
             &self.host,
+            self.launcher.zone.as_deref(),
             &home.to_string_lossy(),
             &self.path,
             socket.as_ref().and_then(|socket| socket.to_str()),

@@ -240,10 +240,11 @@ impl TaskOrder {
         path: &str,
         socket: Option<&str>,
     ) -> Result<LaunchPlan, LaunchError> {
-        self.plan_launch_on(host, host, home, path, socket)
+        self.plan_launch_on(host, host, None, home, path, socket)
     }
 
-    /// Like [`Self::plan_launch`], for a task that binds another address than its peers dial.
+    /// Like [`Self::plan_launch`], for a task that binds another address than its peers dial, on a
+    /// node that may have a zone.
     ///
     /// # Errors
     /// The same.
@@ -251,6 +252,7 @@ impl TaskOrder {
         &self,
         bound: &str,
         host: &str,
+        zone: Option<&str>,
         home: &str,
         path: &str,
         socket: Option<&str>,
@@ -267,6 +269,7 @@ impl TaskOrder {
             devices: &self.devices,
         };
         let mut base = inputs.environment(&[("HOST".to_owned(), bound.to_owned())].into());
+        base.extend(zone.map(|it| ("KELSON_ZONE".to_owned(), it.to_owned())));
         self.adapt_to_container(host, &mut base);
         let (init, main) = self.plan_steps(&base)?;
         let environment = &main.environment;

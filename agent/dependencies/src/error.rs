@@ -21,6 +21,25 @@ pub enum Error {
     /// The node lacks the client.
     #[error("cannot find {0} on PATH")]
     MissingClient(&'static str),
+    /// A client or runtime that the node lacks cannot be fetched.
+    #[error(
+        "cannot fetch {tool}: {cause}; install it on the node, or set CONDA_CHANNEL_ALIAS to a \
+         mirror of conda-forge or HTTPS_PROXY to a proxy, and restart the agent"
+    )]
+    Fetch {
+        /// Its name.
+        tool: &'static str,
+        /// Why.
+        cause: Box<Self>,
+    },
+    /// A server did not deliver a file.
+    #[error("cannot download {url}: {reason}")]
+    Download {
+        /// Its host and file name.
+        url: String,
+        /// Why.
+        reason: String,
+    },
     /// The client failed, or its result cannot be used.
     #[error("{program} failed: {output}")]
     Client {
@@ -55,4 +74,15 @@ pub enum Error {
     /// The file system failed.
     #[error(transparent)]
     Io(#[from] io::Error),
+}
+
+impl Error {
+    /// Names the tool whose installation failed, unless another one was the cause.
+    pub(crate) fn while_fetching(self, tool: &'static str) -> Self {
+        if matches!(self, Self::Cancelled | Self::Fetch { .. }) {
+            return self;
+        }
+        let cause = Box::new(self);
+        Self::Fetch { tool, cause }
+    }
 }

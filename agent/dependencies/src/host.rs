@@ -13,8 +13,9 @@ use std::time::Duration;
 use kelson_model::capability::Capability;
 use rustix::fs::{Access, access};
 
+use crate::bootstrap::Tool;
 use crate::workspace::{Control, Workspace};
-use crate::{Client, Error};
+use crate::{Client, Error, Lockfile};
 
 const DEFAULT_PATH: &str = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";
 const PROBE_TIMEOUT: Duration = Duration::from_secs(5);
@@ -25,6 +26,22 @@ pub struct Host {
     path: Vec<PathBuf>,
     java: Option<Runtime>,
     python: Option<Runtime>,
+    /// Whether missing clients are fetched.
+    fetches: bool,
+    /// The URL below which the channel conda-forge is.
+    mirror: Option<String>,
+    cached: CachedTools,
+}
+
+/// The cache entries that one installation uses in place of the node's programs.
+#[derive(Debug, Clone, Default)]
+struct CachedTools {
+    all: Vec<PathBuf>,
+    java: Option<PathBuf>,
+    /// The environment of the Python for which pip installs.
+    python: Option<PathBuf>,
+    /// The environment whose pip installs for the node's Python.
+    pip: Option<PathBuf>,
 }
 
 #[derive(Debug, Clone)]
@@ -42,13 +59,24 @@ impl Host {
         Self::detect_with(|name| std::env::var_os(name))
     }
 
-    /// Searches the `PATH` of an environment.
+    /// Searches the `PATH` of an environment. Unless its `KELSON_FETCH_CLIENTS` is `false`, missing
+    /// clients are fetched at their first use, from `CONDA_CHANNEL_ALIAS` if that is set.
     pub fn detect_with(variable: impl Fn(&str) -> Option<OsString>) -> Self {
         let path = variable("PATH").unwrap_or_else(|| DEFAULT_PATH.into());
+        let text = |name| {
+            variable(name)?
+                .into_string()
+                .ok()
+                .filter(|it| !it.is_empty())
+        };
+        let is_off = |it: String| ["false", "0", "no", "off"].contains(&&*it.to_lowercase());
         let mut host = Self {
             path: std::env::split_paths(&path).collect(),
             java: None,
             python: None,
+            fetches: !text("KELSON_FETCH_CLIENTS").is_some_and(is_off),
+            mirror: text("CONDA_CHANNEL_ALIAS"),
+            cached: CachedTools::default(),
         };
         let in_home = || java_at(Path::new(&variable("JAVA_HOME")?).join("bin/java"));
         let java = host.find("java").and_then(java_at).or_else(in_home);
@@ -104,7 +132,7 @@ impl Host {
             .filter_map(|(name, it)| Some((name.to_owned(), it.as_ref()?.version.clone())));
         let clients = Client::ALL
             .into_iter()
-            .filter(|it| self.command(*it).is_ok());
+            .filter(|it| self.tools_to_fetch(*it).is_some());
         runtimes
             .chain(clients.map(|it| Capability::for_client(it).advertised()))
             .collect()
@@ -120,11 +148,84 @@ impl Host {
         runtime.map(|it| it.home.as_path())
     }
 
-    /// What an installation depends on, apart from its lockfile.
-    pub(crate) fn platform(&self, client: Client) -> String {
-        let python = self.python.as_ref().filter(|_| client == Client::Pip);
-        let python = python.map(|it| format!("{} {}", it.version, it.program.display()));
+    /// The pinned Java or Python for a lockfile's packages, if neither the node nor the task has
+    /// one. The task needs its `bin` on the `PATH`.
+    pub fn missing_runtime(&self, lockfile: &Lockfile) -> Option<Lockfile> {
+        let tool = match lockfile.client() {
+            Client::Maven => self.find("java").is_none().then_some(Tool::Java),
+            Client::Pip => self.python.is_none().then_some(Tool::Python),
+            Client::Conda | Client::Debian => None,
+        };
+        tool.filter(|_| self.fetches && lockfile.runtime.is_none())?
+            .lockfile()
+    }
+
+    /// What an installation depends on, apart from its packages.
+    pub(crate) fn platform(&self, lockfile: &Lockfile) -> String {
+        let python = match (lockfile.client(), &lockfile.runtime, &self.python) {
+            (Client::Maven | Client::Conda | Client::Debian, ..) => None,
+            (Client::Pip, Some(own), _) => Some(own.to_string()),
+            (Client::Pip, None, Some(it)) => {
+                Some(format!("{} {}", it.version, it.program.display()))
+            }
+            (Client::Pip, None, None) => Tool::Python.lockfile().map(|it| it.to_string()),
+        };
         format!("{} {}", std::env::consts::ARCH, python.unwrap_or_default())
+    }
+
+    /// What a client lacks here; `None` if that cannot be fetched.
+    pub(crate) fn tools_to_fetch(&self, client: Client) -> Option<Vec<Tool>> {
+        if self.command(client).is_ok() {
+            return Some(Vec::new());
+        }
+        let tools = match client {
+            Client::Maven => [("java", Tool::Java), ("mvn", Tool::Maven)]
+                .into_iter()
+                .filter_map(|(name, tool)| self.find(name).is_none().then_some(tool))
+                .collect(),
+            Client::Pip => vec![Tool::Python],
+            Client::Conda => vec![Tool::Micromamba],
+            Client::Debian => return None,
+        };
+        (self.fetches && tools.iter().all(|it| it.lockfile().is_some())).then_some(tools)
+    }
+
+    pub(crate) fn mirror(&self) -> Option<&str> {
+        self.mirror.as_deref()
+    }
+
+    /// Adds the programs of a cache entry.
+    pub(crate) fn use_programs(&mut self, environment: PathBuf) {
+        self.path.push(environment.join("bin"));
+        self.cached.all.push(environment);
+    }
+
+    pub(crate) fn use_java(&mut self, environment: PathBuf) {
+        self.cached.java = Some(environment.clone());
+        self.use_programs(environment);
+    }
+
+    /// Makes pip install for the Python of a cache entry.
+    pub(crate) fn use_python(&mut self, environment: PathBuf) {
+        self.cached.python = Some(environment.clone());
+        self.cached.all.push(environment);
+    }
+
+    /// Takes pip from a cache entry, and Python too unless the node has one.
+    pub(crate) fn use_pip(&mut self, environment: PathBuf) {
+        if self.python.is_none() {
+            return self.use_python(environment);
+        }
+        self.cached.pip = Some(environment.clone());
+        self.cached.all.push(environment);
+    }
+
+    pub(crate) fn cached_tools(&self) -> &[PathBuf] {
+        &self.cached.all
+    }
+
+    pub(crate) fn cached_java(&self) -> Option<&Path> {
+        self.cached.java.as_deref()
     }
 
     /// A command for a client, without a subcommand.
@@ -132,6 +233,14 @@ impl Host {
         match client {
             Client::Maven => self.program("java").and_then(|_| self.program("mvn")),
             Client::Pip => {
+                if let Some(environment) = &self.cached.python {
+                    return Ok(pip_of(environment));
+                }
+                if let (Some(environment), Some(python)) = (&self.cached.pip, &self.python) {
+                    let mut command = pip_of(environment);
+                    command.arg("--python").arg(&python.program);
+                    return Ok(command);
+                }
                 let has_pip = |it: &&Runtime| {
                     ["pip3", "pip"]
                         .iter()
@@ -160,6 +269,22 @@ impl Host {
             .map(Command::new)
             .ok_or(Error::MissingClient(name))
     }
+}
+
+/// The pip of a conda environment. Without that package, it is the one that Python bundles.
+fn pip_of(environment: &Path) -> Command {
+    let mut command = Command::new(environment.join("bin/python3"));
+    command.args(["-B", "-m", "pip"]).env_remove("PYTHONHOME");
+    let children = |it: PathBuf| fs::read_dir(it).into_iter().flatten().flatten();
+    let mut bundled = children(environment.join("lib"))
+        .flat_map(|it| children(it.path().join("ensurepip/_bundled")))
+        .filter(|it| it.file_name().as_encoded_bytes().starts_with(b"pip-"));
+    if !environment.join("bin/pip").exists()
+        && let Some(wheel) = bundled.next()
+    {
+        command.env("PYTHONPATH", wheel.path());
+    }
+    command
 }
 
 fn is_executable(path: &Path) -> bool {

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::fmt;
 
+use crate::bootstrap::micromamba;
 use crate::clients::{debian, environment, maven, pip};
 use crate::{Client, Error};
 
@@ -13,7 +14,11 @@ const MAX_FIELD_BYTES: usize = 200;
 
 /// A valid lockfile. It prints without comments, in a canonical spelling.
 #[derive(Debug, Clone)]
-pub struct Lockfile(pub(crate) Packages);
+pub struct Lockfile {
+    pub(crate) packages: Packages,
+    /// The conda environment with the Python or Java that runs these packages.
+    pub(crate) runtime: Option<Box<Self>>,
+}
 
 #[derive(Debug, Clone)]
 pub(crate) enum Packages {
@@ -21,6 +26,7 @@ pub(crate) enum Packages {
     Pip(Vec<pip::Package>),
     Conda(Vec<environment::Entry>),
     Debian(Vec<debian::Package>),
+    Micromamba(micromamba::Archive),
 }
 
 /// One entry of a lockfile.
@@ -49,7 +55,7 @@ impl Lockfile {
             let message = format!("a lockfile has at most {MAX_LOCKFILE_BYTES} bytes");
             return Err(Error::Invalid(message));
         }
-        Ok(Self(match client {
+        Ok(Self::of(match client {
             Client::Maven => Packages::Maven(entries(text)?),
             Client::Pip => Packages::Pip(entries(text)?),
             Client::Conda => Packages::Conda(entries(text)?),
@@ -57,12 +63,36 @@ impl Lockfile {
         }))
     }
 
+    pub(crate) fn of(packages: Packages) -> Self {
+        Self {
+            packages,
+            runtime: None,
+        }
+    }
+
+    /// Pairs the pip and Maven lockfiles of one program with its first conda lockfile that contains
+    /// Python or Java. pip then installs for that Python.
+    pub fn link(all: &mut [Self]) {
+        for (client, package) in [(Client::Pip, "python"), (Client::Maven, "openjdk")] {
+            let runtime = all.iter().find(|it| it.has_conda_package(package)).cloned();
+            for lockfile in all.iter_mut().filter(|it| it.client() == client) {
+                lockfile.runtime = runtime.clone().map(Box::new);
+            }
+        }
+    }
+
+    /// Whether it installs this package from conda-forge on this platform.
+    pub(crate) fn has_conda_package(&self, name: &str) -> bool {
+        let is_wanted = |entry: &environment::Entry| matches!(entry, environment::Entry::Conda(it) if it.provides(name));
+        matches!(&self.packages, Packages::Conda(all) if all.iter().any(is_wanted))
+    }
+
     /// The client that installs it.
     pub fn client(&self) -> Client {
-        match self.0 {
+        match self.packages {
             Packages::Maven(_) => Client::Maven,
             Packages::Pip(_) => Client::Pip,
-            Packages::Conda(_) => Client::Conda,
+            Packages::Conda(_) | Packages::Micromamba(_) => Client::Conda,
             Packages::Debian(_) => Client::Debian,
         }
     }
@@ -70,11 +100,12 @@ impl Lockfile {
 
 impl fmt::Display for Lockfile {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
-        out.write_str(&match &self.0 {
+        out.write_str(&match &self.packages {
             Packages::Maven(all) => lines(all),
             Packages::Pip(all) => lines(all),
             Packages::Conda(all) => lines(all),
             Packages::Debian(all) => lines(all),
+            Packages::Micromamba(it) => format!("micromamba {}\n", it.sha256),
         })
     }
 }

@@ -149,13 +149,17 @@ impl<'a> Workspace<'a> {
 
     /// Waits briefly, unless the work must end.
     pub(crate) fn pause(&self) -> Result<(), Error> {
+        self.check().map(|()| std::thread::sleep(POLL))
+    }
+
+    /// Fails if the work must end.
+    pub(crate) fn check(&self) -> Result<(), Error> {
         if self.control.cancelled.load(Ordering::Relaxed) {
             return Err(Error::Cancelled);
         }
         if self.started.elapsed() > self.control.timeout {
             return Err(Error::Timeout(self.control.timeout));
         }
-        std::thread::sleep(POLL);
         Ok(())
     }
 

@@ -20,6 +20,7 @@ mod entry;
 mod garbage;
 mod permissions;
 mod store;
+mod tools;
 mod unprivileged;
 
 pub use store::{Cache, CacheSettings, Installation, Lookup};

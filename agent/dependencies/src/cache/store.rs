@@ -11,6 +11,7 @@ use rustix::process::geteuid;
 use super::entry::{Access, Entry, try_lock};
 use super::permissions::{remove_tree, seal, set_mode};
 use super::unprivileged::install_as;
+use crate::lockfile::Packages;
 use crate::workspace::{Control, Workspace};
 use crate::{Client, Error, Host, Lockfile, clients};
 
@@ -67,10 +68,9 @@ pub enum Lookup {
 #[derive(Debug)]
 pub struct Installation {
     entry: Entry,
-    host: Host,
+    cache: Cache,
     lockfile: Lockfile,
     holder: PathBuf,
-    user: Option<(u32, u32)>,
 }
 
 impl Cache {
@@ -91,7 +91,7 @@ impl Cache {
     /// The cache's directory cannot be used.
     pub fn lookup(&self, lockfile: &Lockfile, holder: &Path) -> Result<Lookup, Error> {
         let client = lockfile.client();
-        let identity = format!("{client}\n{}\n{lockfile}", self.host.platform(client));
+        let identity = format!("{client}\n{}\n{lockfile}", self.host.platform(lockfile));
         let digest = Digest::of(identity.as_bytes());
         let digits = digest.hex().get(..NAME_DIGITS).unwrap_or_default();
         let directory = self.open()?.join(format!("{client}-{digits}"));
@@ -109,10 +109,9 @@ impl Cache {
         Ok(missing.map_or(Lookup::Busy, |entry| {
             Lookup::Missing(Box::new(Installation {
                 entry,
-                host: self.host.clone(),
+                cache: self.clone(),
                 lockfile: lockfile.clone(),
                 holder: holder.to_owned(),
-                user: self.settings.user,
             }))
         }))
     }
@@ -144,7 +143,8 @@ impl Cache {
 }
 
 impl Installation {
-    /// Runs the client, and returns the leased directory. A failure leaves nothing in the cache.
+    /// Fetches the client if the node lacks it, runs it, and returns the leased directory.
+    /// A failure leaves no incomplete entry in the cache.
     ///
     /// # Errors
     /// The client is missing, fails or is stopped, or a checksum differs.
@@ -166,16 +166,21 @@ impl Installation {
             .recursive(true)
             .mode(0o700)
             .create(&scratch)?;
-        let install = |workspace: &Workspace<'_>| {
-            clients::install(&self.lockfile, &self.host, workspace, &entry.content())
+        let (client, runtime) = (self.lockfile.client(), self.lockfile.runtime.as_deref());
+        let host = match self.lockfile.packages {
+            Packages::Micromamba(_) => self.cache.host.clone(),
+            _ => self.cache.equip(client, runtime, &scratch, control)?,
         };
-        if let Some(user) = self.user {
-            install_as(user, entry, &scratch, control, install)?;
+        let install = |workspace: &Workspace<'_>| {
+            clients::install(&self.lockfile, &host, workspace, &entry.content())
+        };
+        if let Some(user) = self.cache.settings.user {
+            install_as(user, entry, &scratch, host.cached_tools(), control, install)?;
         } else {
             let workspace = Workspace::new(scratch.clone(), control, Some(&entry.lock));
             // Before version 3.9, Maven does not lock the local repository in the agent's home.
             let mut maven = None;
-            while self.lockfile.client() == Client::Maven && maven.is_none() {
+            while client == Client::Maven && maven.is_none() {
                 maven = try_lock(&entry.directory.with_file_name("maven"), Access::Exclusive)?;
                 workspace.pause()?;
             }

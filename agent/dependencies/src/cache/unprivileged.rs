@@ -8,7 +8,7 @@ use std::fs::{self, File};
 use std::io;
 use std::os::fd::AsRawFd as _;
 use std::os::unix::fs::{MetadataExt as _, chown};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::mpsc;
 
 use rustix::fs::Mode;
@@ -22,11 +22,13 @@ use super::entry::Entry;
 use crate::Error;
 use crate::workspace::{Control, Workspace};
 
-/// Runs `install`, which creates the entry's content, as this user and group.
+/// Runs `install`, which creates the entry's content, as this user and group. It can read the
+/// cache entries in `tools`.
 pub(super) fn install_as(
     user: (u32, u32),
     entry: &Entry,
     staging: &Path,
+    tools: &[PathBuf],
     control: Control<'_>,
     install: impl FnOnce(&Workspace<'_>) -> Result<(), Error> + Send,
 ) -> Result<(), Error> {
@@ -38,7 +40,7 @@ pub(super) fn install_as(
     } = control;
     let (sender, lines) = mpsc::sync_channel(1);
     let unprivileged = move || {
-        mount_over(&entry.directory, staging)?;
+        mount_over(&entry.directory, staging, tools)?;
         drop_privileges(user)?;
         fs::create_dir(staging)?;
         let control = Control {
@@ -68,7 +70,7 @@ pub(super) fn install_as(
 }
 
 /// Also replaces the topmost private parent, through which the user could not reach the entry.
-fn mount_over(entry: &Path, staging: &Path) -> io::Result<()> {
+fn mount_over(entry: &Path, staging: &Path, tools: &[PathBuf]) -> io::Result<()> {
     #[expect(
         deprecated,
         reason = "the successor is unsafe only for the descriptor table"
@@ -79,16 +81,19 @@ fn mount_over(entry: &Path, staging: &Path) -> io::Result<()> {
         MountPropagationFlags::DOWNSTREAM | MountPropagationFlags::REC,
     )?;
     umask(Mode::WGRP | Mode::WOTH);
-    let source = File::open(staging)?;
+    let mut mounts = vec![(File::open(staging)?, entry)];
     let is_private = |it: &&Path| it.metadata().is_ok_and(|it| it.mode() & 0o001 == 0);
     if let Some(private) = entry.ancestors().filter(is_private).last() {
+        for tool in tools {
+            mounts.push((File::open(tool)?, tool));
+        }
         mount("tmpfs", private, "tmpfs", MountFlags::NOSUID, c"mode=755")?;
-        fs::create_dir_all(entry)?;
     }
-    Ok(mount_bind(
-        format!("/proc/self/fd/{}", source.as_raw_fd()),
-        entry,
-    )?)
+    for (source, target) in mounts {
+        fs::create_dir_all(target)?;
+        mount_bind(format!("/proc/self/fd/{}", source.as_raw_fd()), target)?;
+    }
+    Ok(())
 }
 
 fn drop_privileges((uid, gid): (u32, u32)) -> io::Result<()> {

@@ -58,6 +58,10 @@ struct Download {
 }
 
 impl Package {
+    pub(crate) fn provides(&self, name: &str) -> bool {
+        self.name == name && (self.subdir == NOARCH || self.subdir == own_subdir())
+    }
+
     fn spec(&self) -> String {
         format!("{}={}={}", self.name, self.version, self.build)
     }
@@ -112,6 +116,10 @@ fn create(host: &Host, workspace: &Workspace<'_>, prefix: &Path) -> Result<Comma
     command.env("CONDA_PKGS_DIRS", workspace.path("pkgs"));
     for setting in ["ALWAYS_SOFTLINK", "ALLOW_SOFTLINKS", "REGISTER_ENVS"] {
         command.env(format!("CONDA_{setting}"), "false");
+    }
+    if let Some(mirror) = host.mirror() {
+        // micromamba ignores conda's variable.
+        command.envs(["CONDA_CHANNEL_ALIAS", "MAMBA_CHANNEL_ALIAS"].map(|it| (it, mirror)));
     }
     if std::env::var_os("MAMBA_ROOT_PREFIX").is_none() {
         command.env("MAMBA_ROOT_PREFIX", workspace.path("root"));

@@ -1,13 +1,14 @@
 //! Selects the client.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
 use super::{debian, environment, maven, pip};
+use crate::bootstrap::micromamba;
 use crate::lockfile::Packages;
 use crate::workspace::{Control, Workspace};
-use crate::{Client, Error, Host, Lockfile};
+use crate::{Cache, CacheSettings, Client, Error, Host, Lockfile};
 
 const RESOLVE_TIMEOUT: Duration = Duration::from_secs(3600);
 
@@ -18,11 +19,12 @@ pub(crate) fn install(
     workspace: &Workspace<'_>,
     target: &Path,
 ) -> Result<(), Error> {
-    match &lockfile.0 {
+    match &lockfile.packages {
         Packages::Maven(all) => maven::install(all, host, workspace, target),
         Packages::Pip(all) => pip::install(all, host, workspace, target),
         Packages::Conda(all) => environment::install(all, host, workspace, target),
         Packages::Debian(all) => debian::install(all, host, workspace, target),
+        Packages::Micromamba(it) => micromamba::install(*it, host.mirror(), workspace, target),
     }
 }
 
@@ -40,12 +42,14 @@ pub fn lock(client: Client, specs: &[String], progress: &dyn Fn(String)) -> Resu
     if specs.is_empty() {
         return Err(Error::Invalid("name at least one package".to_owned()));
     }
-    let (host, directory) = (Host::detect(), tempfile::tempdir()?);
+    let directory = tempfile::tempdir()?;
     let control = Control {
         timeout: RESOLVE_TIMEOUT,
         cancelled: &AtomicBool::new(false),
         progress,
     };
+    let cache = Cache::new(CacheSettings::new(user_cache()), Host::detect());
+    let host = cache.equip(client, None, directory.path(), control)?;
     let workspace = Workspace::new(directory.path().to_owned(), control, None);
     let lines = match client {
         Client::Maven => maven::resolve(specs, &host, &workspace),
@@ -58,6 +62,16 @@ pub fn lock(client: Client, specs: &[String], progress: &dyn Fn(String)) -> Resu
     Ok(format!(
         "# kelson package lock {client} {specs}\n{lockfile}"
     ))
+}
+
+/// Where a command that runs outside an agent keeps the clients that it fetches.
+fn user_cache() -> PathBuf {
+    let user = rustix::process::geteuid().as_raw();
+    let configured = std::env::var_os("KELSON_DEPENDENCY_CACHE");
+    configured.map_or_else(
+        || format!("/var/tmp/kelson-dependencies-{user}").into(),
+        PathBuf::from,
+    )
 }
 
 /// A word as a shell needs it.

@@ -7,6 +7,7 @@ use std::{fmt, fs};
 use rustix::fs::{Access, access};
 
 use super::verification::{sha256, verify};
+use crate::bootstrap::trust_store;
 use crate::lockfile::{Line, checksum, exactly, field};
 use crate::workspace::Workspace;
 use crate::{Client, Error, Host};
@@ -261,9 +262,17 @@ fn run(
     let mut command = host.command(Client::Maven)?;
     // Without the second flag, Maven remembers a failed download for a day.
     command.args(["--batch-mode", "--update-snapshots", "-Dstyle.color=never"]);
-    if std::env::var_os("MAVEN_OPTS").is_none() {
-        command.env("MAVEN_OPTS", "-XX:TieredStopAtLevel=1 -XX:+UseSerialGC");
+    let configured = std::env::var_os("MAVEN_OPTS");
+    let mut flags = configured.unwrap_or_else(|| "-XX:TieredStopAtLevel=1 -XX:+UseSerialGC".into());
+    if let Some(java) = host.cached_java() {
+        command.env("JAVA_HOME", java.join("lib/jvm"));
+        let has_own = flags.to_string_lossy().contains("javax.net.ssl.trustStore");
+        if !has_own && trust_store::write(&workspace.path("trusted.jks"))? {
+            flags
+                .push(" -Djavax.net.ssl.trustStore=trusted.jks -Djavax.net.ssl.trustStoreType=JKS");
+        }
     }
+    command.env("MAVEN_OPTS", flags);
     // A service account may have no home for the local repository, and Java ignores `HOME`.
     let home = std::env::home_dir().unwrap_or_default();
     if workspace.has_own_home()

@@ -7,7 +7,7 @@ pub(crate) mod environment;
 pub(crate) mod go;
 pub(crate) mod maven;
 pub(crate) mod pip;
-mod verification;
+pub(crate) mod verification;
 
 pub(crate) use dispatch::install;
 pub use dispatch::lock;

@@ -35,7 +35,7 @@ pub(super) fn compare(package: &str, expected: &str, found: &str) -> Result<(), 
 }
 
 /// Checks a file that a client claims to have downloaded.
-pub(super) fn verify(package: &str, expected: &str, path: &Path) -> Result<(), Error> {
+pub(crate) fn verify(package: &str, expected: &str, path: &Path) -> Result<(), Error> {
     if !path.is_file() {
         return Err(Error::Invalid(format!(
             "the client did not download {package}"

@@ -32,6 +32,7 @@ fn runtimes_behind_shims_are_found_without_running_anything() {
         let host = Host::detect_with(|name| match name {
             "PATH" => Some(at("pyenv/shims").into()),
             "JAVA_HOME" => Some(at("jdk").into()),
+            "KELSON_FETCH_CLIENTS" => Some("false".into()),
             _ => None,
         });
         let attributes = host

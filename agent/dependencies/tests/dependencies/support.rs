@@ -24,8 +24,13 @@ pub(crate) fn program(path: &Path, content: &str) {
     fs::set_permissions(path, fs::Permissions::from_mode(0o755)).unwrap();
 }
 
+/// A host that fetches no clients.
 pub(crate) fn host_with(path: &Path) -> Host {
-    Host::detect_with(|name| (name == "PATH").then(|| path.into()))
+    Host::detect_with(|name| match name {
+        "PATH" => Some(path.into()),
+        "KELSON_FETCH_CLIENTS" => Some("false".into()),
+        _ => None,
+    })
 }
 
 pub(crate) fn cache_in(directory: &Path, host: Host) -> Cache {

@@ -92,7 +92,8 @@ impl Driver for Process {
         Ok(Prepared {
             programs: plan
                 .steps()
-                .map(|step| program(step, sandboxes.next()))
+                .zip(fetched.iter())
+                .map(|(step, fetched)| program(step, fetched, sandboxes.next()))
                 .collect(),
             installed: launcher.programs.installed(&work, &plan.main),
             namespaces: member.handles.into_keys().collect(),
@@ -114,11 +115,17 @@ impl Driver for Process {
     }
 }
 
-fn program(step: &StepPlan, sandbox: Option<Sandbox>) -> Program {
+fn program(step: &StepPlan, fetched: &Fetched, sandbox: Option<Sandbox>) -> Program {
+    let mut environment = step.environment.clone();
+    if let Some(path) = environment.get_mut("PATH") {
+        for runtime in &fetched.runtimes {
+            path.extend([":", &runtime.to_string_lossy(), "/bin"]);
+        }
+    }
     Program {
         program: step.program.clone(),
         arguments: step.arguments.clone(),
-        environment: step.environment.clone(),
+        environment,
         directory: step.directory.clone(),
         sandbox,
         rlimits: step.run.rlimits.clone(),

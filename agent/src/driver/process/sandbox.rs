@@ -64,7 +64,8 @@ fn dependency_mounts(
     order: &TaskOrder,
     fetched: &[Fetched],
 ) -> Vec<HostMount> {
-    let mut directories = BTreeSet::new();
+    let runtimes = fetched.iter().flat_map(|step| &step.runtimes);
+    let mut directories = BTreeSet::from_iter(runtimes.map(std::path::PathBuf::as_path));
     for (dependency, directory) in fetched.iter().flat_map(|step| &step.dependencies) {
         directories.insert(directory.as_path());
         let runtime = launcher.dependencies.host().runtime_home(dependency.client);
