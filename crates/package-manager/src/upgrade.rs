@@ -12,7 +12,7 @@ use crate::document::yaml;
 use crate::error::{Cause, Error, suggestion};
 use crate::install::Builder;
 use crate::instance::{Instance, read_overlay};
-use crate::options::{text_of, variables_in};
+use crate::options::{Values, text_of, variables_in};
 use crate::overlay_edit::edited;
 use crate::package::bases_of;
 use crate::repository::{Repository, joined};
@@ -112,12 +112,20 @@ fn apply_rules(
         }
     }
     let (before, defaults) = (old.values()?, new.package.defaults(&new.record.profile)?);
+    let profiles = new.package.profiles().into_iter();
+    let all = profiles.map(|it| new.package.defaults(it));
+    let all = all.collect::<Result<Vec<_>, _>>()?;
+    let differs = |defaults: &Values, (key, value): (&String, &Value)| {
+        defaults.get(key).is_some_and(|it| it != value)
+    };
     for rule in &rules {
         let kept = rule.keep.iter().filter_map(|it| before.get_key_value(it));
-        for (key, value) in kept.chain(&rule.set) {
-            if defaults.get(key).is_some_and(|it| it != value) {
-                new.set.entry(key.clone()).or_insert_with(|| value.clone());
-            }
+        let kept = kept.filter(|it| differs(&defaults, *it));
+        // These must also hold after a later change of profile.
+        let set = rule.set.iter().filter(|it| defaults.contains_key(it.0));
+        let set = set.filter(|it| all.iter().any(|defaults| differs(defaults, *it)));
+        for (key, value) in kept.chain(set) {
+            new.set.entry(key.clone()).or_insert_with(|| value.clone());
         }
     }
     Ok(rules.into_iter().filter_map(|it| it.note).collect())

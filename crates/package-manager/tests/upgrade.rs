@@ -171,6 +171,20 @@ fn an_upgrade_rule_applies_once_and_yields_to_the_request() {
 }
 
 #[test]
+fn a_value_that_an_upgrade_rule_sets_survives_a_later_change_of_profile() {
+    let repository = installed(&catalog([package("web", &[])]), &request("web", &[]));
+    let rule = "  upgrades: [{before: 0.2.0, set: {instances: 1}}]\n  options:\n";
+    let catalog = newer(&[("package.yaml", "  options:\n", rule)]);
+    let change = upgrade(&repository, &catalog, UpgradeRequest::default()).unwrap();
+    let production = UpgradeRequest {
+        profile: Some("production".to_owned()),
+        ..UpgradeRequest::default()
+    };
+    let change = upgrade(&repository.edited(change.files), &catalog, production).unwrap();
+    assert_eq!(change.instance.values().unwrap()["instances"], 1);
+}
+
+#[test]
 fn a_profile_brings_its_own_options_and_dependencies() {
     let spec = "  dependencies: [{package: db, option: db, suffix: store, set: {instances: 4}}]\n  \
                 options:\n    db: {type: string, profiles: [production], description: A store.}\n";
