@@ -14,7 +14,7 @@ fn cli(folder: &std::path::Path) -> Cli {
 /// Runs the tests of a built-in package, or all if `tests` is empty, and returns the level.
 /// `None`: the test is skipped, because one of `programs` is missing. `|` separates alternatives.
 fn run_tests(package: &str, tests: &[&str], programs: &[&str]) -> Option<String> {
-    let path = programs::path().unwrap();
+    let path = crate::packages::drill::drill_path();
     let exists = |name: &str| std::env::split_paths(&path).any(|it| it.join(name).is_file());
     if let Some(missing) = programs.iter().find(|it| !it.split('|').any(exists)) {
         skip(format!("the package {package} needs {missing}"));

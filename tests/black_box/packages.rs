@@ -1,6 +1,7 @@
 //! `kelson package` on tiny packages, whose tasks print their options and sleep.
 
 mod capacity;
+pub(crate) mod drill;
 mod git_catalog;
 mod immutable;
 

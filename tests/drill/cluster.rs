@@ -8,12 +8,14 @@ use std::process::{Child, Stdio};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result, ensure};
+use kelson_package_tester::{
+    CACHE_VARIABLE, Host, HostSettings, TASK_USER, cache_directory, host_path, output,
+};
 use kelson_testkit::containers::{self, LanHost, Registry};
+use kelson_testkit::programs::Package;
 use kelson_testkit::{Cli, Look, TestRepo, command, compiled, programs, wait_for};
 use serde_json::Value;
 use tempfile::TempDir;
-
-use crate::host::{Host, output};
 
 pub(crate) const MEMBERS: Range<usize> = 0..3;
 pub(crate) const AGENTS: Range<usize> = 3..9;
@@ -111,13 +113,24 @@ impl Cluster {
         Ok(cluster)
     }
 
-    fn new_host(&self, name: &str, zone: char, role: &str) -> Result<Host> {
-        let mut host = Host::new(
-            self.folder.path(),
-            self.hosts.len(),
-            format!("{name}-{zone}"),
-            zone,
-        )?;
+    fn new_host(&self, name: &str, zone: char, role: &str, has_software: bool) -> Result<Host> {
+        let mut path = String::new();
+        for tool in ["ip", "iptables"] {
+            let package = Package::find(tool)?.with_context(|| format!("{tool} is unavailable"))?;
+            path += &format!("{}:", package.file("launcher").display());
+        }
+        path += &match has_software {
+            true => host_path(),
+            false => std::env::var("PATH")?,
+        };
+        let settings = HostSettings {
+            folder: self.folder.path().to_owned(),
+            disk_bytes: 2 << 30,
+            path,
+        };
+        let mut host = Host::new(&settings, self.hosts.len(), format!("{name}-{zone}"), zone)?;
+        let certificate = settings.folder.join(crate::pager::CERTIFICATE);
+        host.environment.push(("SSL_CERT_FILE", certificate.into()));
         host.install(&self.released.clone().map_or_else(programs::kelson, Ok)?)?;
         host.service = [role, "--insecure-registry", self.registry.address()]
             .map(String::from)
@@ -137,7 +150,7 @@ impl Cluster {
     }
 
     fn add_member(&mut self, zone: char) -> Result<()> {
-        let mut host = self.new_host("member", zone, "kernel")?;
+        let mut host = self.new_host("member", zone, "kernel", false)?;
         host.power_on()?;
         let identity = format!("--name {} --listen {}:7460", host.name, host.address);
         let once = if self.hosts.is_empty() {
@@ -160,9 +173,15 @@ impl Cluster {
     }
 
     fn add_agent(&mut self, zone: char, name: &str, user: u32, has_software: bool) -> Result<()> {
-        let mut host = self.new_host(name, zone, "agent")?;
+        let mut host = self.new_host(name, zone, "agent", has_software)?;
         host.user = user;
-        host.has_software = has_software;
+        if has_software {
+            host.environment
+                .push((CACHE_VARIABLE, cache_directory()?.into()));
+            // As after `kelson setup`. The other drills cover root agents without a task user.
+            host.environment
+                .extend((user == 0).then(|| ("KELSON_TASK_USER", TASK_USER.0.into())));
+        }
         self.hosts.push(host);
         self.join_agent(self.hosts.len() - 1, &self.join_arguments("agent")?)
     }
@@ -224,13 +243,7 @@ impl Cluster {
 
     /// Makes the switch drop the packets between a host and others.
     pub(crate) fn partition(&self, host: usize, from: Range<usize>) -> Result<()> {
-        let one = &self.hosts[host].address;
-        self.hosts[from]
-            .iter()
-            .try_for_each(|Host { address: other, .. }| {
-                drop_packets("forward", &format!("ip saddr {one} ip daddr {other}"))?;
-                drop_packets("forward", &format!("ip saddr {other} ip daddr {one}"))
-            })
+        kelson_package_tester::partition(&self.hosts[host], &self.hosts[from])
     }
 
     /// Keeps what the CLI and the databases report, for the diagnosis of a failure.
@@ -256,18 +269,6 @@ impl Cluster {
         }
         Ok(())
     }
-}
-
-/// Drops packets between hosts (`forward`), or to the registry and git servers (`input`).
-pub(crate) fn drop_packets(hook: &str, selector: &str) -> Result<()> {
-    let chain = format!("add chain bridge drill {hook} {{ type filter hook {hook} priority 0; }}");
-    let rule = format!("add rule bridge drill {hook} {selector} drop");
-    output(command("nft").arg(format!("add table bridge drill; {chain}; {rule}"))).map(drop)
-}
-
-pub(crate) fn pass_packets(hook: &str) -> Result<()> {
-    let chain = format!("chain bridge drill {hook}");
-    output(command("nft").arg(format!("flush {chain}"))).map(drop)
 }
 
 impl Drop for Cluster {

@@ -3,12 +3,12 @@
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result, ensure};
+use kelson_package_tester::{Host, drop_packets, pass_packets, power_off};
 use kelson_testkit::bounds::{self, Bound};
 
 use crate::application::WEB_INSTANCES;
-use crate::cluster::{AGENTS, Cluster, GIT_PORT, MEMBERS, drop_packets, items, pass_packets};
+use crate::cluster::{AGENTS, Cluster, GIT_PORT, MEMBERS, items};
 use crate::episode::Drill;
-use crate::host::{self, Host};
 use crate::prediction::Prediction;
 use crate::schedule::Fault;
 
@@ -318,7 +318,7 @@ impl Drill {
         is_lost: impl Fn(&Host) -> bool,
     ) -> Result<Active> {
         let active = Active::new(outage, seconds);
-        host::power_off(
+        power_off(
             self.cluster
                 .hosts
                 .iter_mut()

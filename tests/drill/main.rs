@@ -1,7 +1,7 @@
 //! The failure drill: what an outside client sees while a production-like cluster fails.
 //!
 //! `schedule.rs` turns a seed into episodes, and `episode.rs` plays one with the faults of
-//! `faults.rs`. `cluster.rs`, `host.rs` and `application.rs` are what it happens to. `client.rs`
+//! `faults.rs`. `cluster.rs` and `application.rs` are what it happens to. `client.rs`
 //! and `status_log.rs` record what is seen, and `verdict.rs` compares the records with the bounds
 //! in `docs/operate/failures.md`. The seeded drills add `databases.rs`, which `database_log.rs`
 //! judges, receive alerts in `pager.rs`, and end with `total_loss.rs`.
@@ -14,7 +14,6 @@ mod database_log;
 mod databases;
 mod episode;
 mod faults;
-mod host;
 mod pager;
 mod prediction;
 mod schedule;

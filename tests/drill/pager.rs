@@ -9,13 +9,13 @@ use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result, ensure};
+use kelson_package_tester::output;
 use kelson_testkit::command;
 use kelson_testkit::containers::LanHost;
 use serde_json::Value;
 
 use crate::client::{Answer, TIMEOUT};
 use crate::cluster::Cluster;
-use crate::host::output;
 
 /// The file in the drill's folder that members trust.
 pub(crate) const CERTIFICATE: &str = "receiver.pem";

@@ -1,10 +1,10 @@
 //! Compares `kelson plan --lose` with the loss that follows.
 
 use anyhow::{Result, ensure};
+use kelson_package_tester::Host;
 use serde_json::Value;
 
 use crate::cluster::{Cluster, items};
-use crate::host::Host;
 
 pub(crate) struct Prediction(Value);
 

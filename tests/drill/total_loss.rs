@@ -4,6 +4,7 @@ use std::fs;
 use std::time::Instant;
 
 use anyhow::{Context as _, Result, ensure};
+use kelson_package_tester::{Host, output, power_off};
 use kelson_testkit::containers::LanHost;
 use kelson_testkit::{S3Store, compiled, status};
 use serde_json::Value;
@@ -11,7 +12,6 @@ use serde_json::Value;
 use crate::application::{self, check_settled};
 use crate::cluster::{AGENTS, Cluster, eventually};
 use crate::databases::DATABASES;
-use crate::host::{self, output};
 
 const KEY: &str = "the key that is kept in a safe";
 const WORKLOADS: [&str; 3] = ["Service/db", "Stateful/sql", "Stateful/kv"];
@@ -70,11 +70,8 @@ pub(crate) fn play(cluster: &mut Cluster, store: &S3Store) -> Result<()> {
     for object in WORKLOADS.into_iter().chain(["Cluster/backup"]) {
         cluster.cli.ok(&["backup", "create", object, "--wait"])?;
     }
-    host::power_off(cluster.hosts.iter_mut().collect())?;
-    cluster
-        .hosts
-        .iter()
-        .try_for_each(host::Host::replace_disk)?;
+    power_off(cluster.hosts.iter_mut().collect())?;
+    cluster.hosts.iter().try_for_each(Host::replace_disk)?;
     let lost = Instant::now();
 
     let token = restore_control_plane(cluster, store)?;

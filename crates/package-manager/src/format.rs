@@ -101,6 +101,16 @@ impl SecretSpec {
         }
     }
 
+    /// Whether its value originates in the package: it is neither composed of others, nor a
+    /// password that no profile may rotate, which stands in for another system's credential.
+    pub(crate) fn is_own(&self) -> bool {
+        match self.generate {
+            Generator::Password => self.rotate.as_ref().is_none_or(|it| !it.is_empty()),
+            Generator::CertificateAuthority => true,
+            Generator::Template => false,
+        }
+    }
+
     /// The keys in the template's `$(secrets.KEY)`.
     pub(crate) fn inputs(&self) -> impl Iterator<Item = &str> {
         let template = self.template.as_deref().unwrap_or_default();

@@ -17,6 +17,7 @@ mod checks;
 mod confinement;
 mod connect;
 mod document;
+mod drill_format;
 mod error;
 mod format;
 mod image;
@@ -34,6 +35,8 @@ mod repository;
 mod scaffold;
 mod secrets;
 mod test_format;
+mod test_needs;
+mod test_results;
 mod upgrade;
 mod verify;
 
@@ -42,6 +45,7 @@ pub use change::Change;
 pub use checkout::{Checkout, write_files};
 pub use checks::{Checks, Validated, check_names};
 pub use connect::ConnectionView;
+pub use drill_format::{Drill, Episode, MetricsEndpoint, Scale};
 pub use error::{Cause, Error, Field};
 pub use format::{
     Connection, Dependency, Generator, PackageSpec, Requirement, SecretSpec, UpgradeRule,
@@ -56,6 +60,8 @@ pub use patch::patch_of_new_files;
 pub use prediction::{displaced_workloads, unchecked_capacity};
 pub use repository::{Repository, manifest_directory};
 pub use scaffold::scaffold;
-pub use test_format::{Level, PackageTest, Replica, Step, TestEnvironment};
+pub use test_format::{CLIENT_NODE, PackageTest, Replica, Step, TestEnvironment};
+pub use test_needs::TestNeeds;
+pub use test_results::{EpisodeResult, Level, RESULTS_FILE, TestResults};
 pub use upgrade::{UpgradeRequest, uninstall, upgrade};
 pub use verify::{new_errors, verify_objects};

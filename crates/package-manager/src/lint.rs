@@ -14,6 +14,7 @@ use crate::catalog::Catalog;
 use crate::change::Change;
 use crate::confinement::source_faults;
 use crate::document::Document;
+use crate::drill_format::Episode;
 use crate::error::Error;
 use crate::image::IMAGE;
 use crate::install::{InstallRequest, Setting, install};
@@ -21,7 +22,8 @@ use crate::options::{NAME, Values, fill, holds, text_of, variables_in};
 use crate::package::{DEV, PRODUCTION, Package, SPEC_FILE, profile_path};
 use crate::render::render;
 use crate::repository::Repository;
-use crate::test_format::{PackageTest, Step, TestEnvironment};
+use crate::test_format::{PackageTest, Step};
+use crate::test_needs::{TestNeeds, placeholders};
 
 /// The instance that is rendered. It differs from every default, to reveal a fixed name.
 const INSTANCE: &str = "lint-instance";
@@ -326,27 +328,16 @@ impl Linter<'_> {
     }
 
     fn check_test(&mut self, test: &PackageTest) -> Result<(), Error> {
-        let environment = TestEnvironment {
-            scratch: "/tmp".to_owned(),
-            address: "http://127.0.0.1:1".to_owned(),
-        };
-        let settings = |set: &Values| environment.settings(set);
-        let mut change =
-            self.install(&test.profile, test.namespace.clone(), settings(&test.set))?;
+        let (package, tools) = ((self.package, INSTANCE), (self.catalog, self.checker));
+        let (change, rendered) = test.render(package, tools, &test.set)?;
         let values = change.instance.values()?;
-        if test.client.is_some() {
-            let package = (self.package, "../package");
-            let overlay =
-                test.client_overlay(package, ("lint-client", &[]), &values, &environment)?;
-            change
-                .files
-                .insert("kelson/client.yaml".to_owned(), Some(overlay.into()));
-            let files = self.package.files.iter();
-            change
-                .files
-                .extend(files.map(|(path, it)| (format!("package/{path}"), Some(it.clone()))));
-        }
-        let rendered = self.render(&change)?;
+        let invalid_option = |set: &Values| {
+            let settings = placeholders().settings(set);
+            let mut errors = settings
+                .iter()
+                .filter_map(|(key, text)| package.0.parse_option(key, text, &values).err());
+            errors.next().map(|it| it.message)
+        };
         let bytes = self
             .package
             .files
@@ -360,12 +351,7 @@ impl Linter<'_> {
                     missing(&rendered, &it.workload, &values, None)
                 }
                 Step::Plan { workload, .. } => missing(&rendered, workload, &values, None),
-                Step::Upgrade(set) => settings(set).iter().find_map(|(key, text)| {
-                    self.package
-                        .parse_option(key, text, &values)
-                        .err()
-                        .map(|it| it.message)
-                }),
+                Step::Upgrade(set) => invalid_option(set),
                 Step::Profile(name) => self.package.defaults(name).err().map(|it| it.message),
                 _ => None,
             };
@@ -373,6 +359,29 @@ impl Linter<'_> {
             self.report
                 .errors
                 .extend(why.map(|it| document.fault(&at, it, "")));
+        }
+        let Some(drill) = &test.drill else {
+            return Ok(());
+        };
+        let mut wrong = |at: &str, why: Option<String>| {
+            let fault = |why| document.fault(&format!("/spec/drill/{at}"), why, "");
+            self.report.errors.extend(why.map(fault));
+        };
+        for (at, workload, port) in drill.workloads() {
+            wrong(&at, missing(&rendered, workload, &values, port));
+        }
+        for (at, set) in drill.changes() {
+            wrong(at, invalid_option(set));
+        }
+        if drill.episodes().contains(&Episode::Rotate) {
+            let mut needs = TestNeeds::default();
+            needs.add(&change, &rendered);
+            for (key, _) in needs.secrets.iter().filter(|it| !it.1) {
+                let message = format!("the secret \"{key}\" cannot be rotated in this profile");
+                let hint = "list the profile in its `rotate`, or set `omit: [rotate]`";
+                let fault = document.fault("/spec/drill", message, hint);
+                self.report.errors.push(fault);
+            }
         }
         Ok(())
     }

@@ -1,4 +1,4 @@
-//! The PackageTest documents in `tests/`, and the levels that they earn.
+//! The PackageTest documents in `tests/`.
 
 use std::collections::BTreeMap;
 
@@ -10,13 +10,17 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
 use crate::document::{Document, yaml};
+use crate::drill_format::Drill;
 use crate::error::Error;
 use crate::options::{Values, fill, text_of, variables_in};
-use crate::package::{DEV, PRODUCTION, Package};
+use crate::package::{DEV, Package};
 
 const KIND: &str = "PackageTest";
 /// Each agent takes a share of the test cluster's ports.
 const MAX_AGENTS: u16 = 9;
+const NEWEST_FORMAT: u16 = 2;
+/// The node on which a drill runs its clients.
+pub const CLIENT_NODE: &str = "client";
 
 /// `spec` of a PackageTest.
 #[derive(Debug, Clone, Deserialize)]
@@ -28,6 +32,9 @@ pub struct PackageTest {
     /// Its file in the package.
     #[serde(skip)]
     pub path: String,
+    /// The version of the format, which selects the rules for levels.
+    #[serde(default = "one")]
+    pub format: u16,
     /// The profile to install.
     #[serde(default = "dev")]
     pub profile: String,
@@ -50,7 +57,11 @@ pub struct PackageTest {
     #[serde(default = "five_minutes")]
     pub timeout: Millis,
     /// What to do once the instance is healthy.
+    #[serde(default)]
     pub steps: Vec<Step>,
+    /// The episodes that follow the steps, on separate hosts.
+    #[serde(default)]
+    pub drill: Option<Drill>,
 }
 
 fn dev() -> String {
@@ -144,48 +155,6 @@ impl TestEnvironment {
     }
 }
 
-/// What a package's tests have shown.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize)]
-#[serde(rename_all = "camelCase")]
-pub enum Level {
-    /// It installs, and a client works.
-    Alpha,
-    /// A client works after a kill or a replacement.
-    Beta,
-    /// Also with the production profile on three or more agents, and after an upgrade.
-    Production,
-}
-
-impl Level {
-    /// The level that these passed tests earn.
-    pub fn of(passed: &[PackageTest]) -> Option<Self> {
-        let is_failure = |it: &Step| matches!(it, Step::Kill(_) | Step::Replace(_));
-        let is_upgrade = |it: &Step| matches!(it, Step::Upgrade(_));
-        let mut resilient = passed
-            .iter()
-            .filter(|it| it.checks_after(is_failure))
-            .peekable();
-        if resilient.peek().is_none() {
-            let is_checked = passed.iter().flat_map(|it| &it.steps).any(Step::is_check);
-            return is_checked.then_some(Self::Alpha);
-        }
-        let is_spread = resilient.any(|it| it.profile == PRODUCTION && it.agents >= 3);
-        match is_spread && passed.iter().any(|it| it.checks_after(is_upgrade)) {
-            true => Some(Self::Production),
-            false => Some(Self::Beta),
-        }
-    }
-
-    /// Its name.
-    pub fn word(self) -> &'static str {
-        match self {
-            Self::Alpha => "alpha",
-            Self::Beta => "beta",
-            Self::Production => "production",
-        }
-    }
-}
-
 impl Step {
     fn is_check(&self) -> bool {
         matches!(self, Self::Check(_) | Self::Finish {})
@@ -193,7 +162,7 @@ impl Step {
 }
 
 impl PackageTest {
-    fn checks_after(&self, is_event: impl Fn(&Step) -> bool) -> bool {
+    pub(crate) fn checks_after(&self, is_event: impl Fn(&Step) -> bool) -> bool {
         self.steps
             .iter()
             .skip_while(|it| !is_event(it))
@@ -233,6 +202,17 @@ impl PackageTest {
         operations.extend(arguments.iter().map(|it| {
             json!({"op": "add", "path": "/spec/run/args/-", "value": fill(&environment.expand(it), values)})
         }));
+        if self.drill.is_some() {
+            // That node offers too little CPU for anything but the clients.
+            let placement = json!({"constraints": [{"attribute": "machine", "is": CLIENT_NODE}]});
+            if client.value.pointer("/spec/resources").is_none() {
+                operations.push(json!({"op": "add", "path": "/spec/resources", "value": {}}));
+            }
+            operations.extend([
+                json!({"op": "add", "path": "/spec/placement", "value": placement}),
+                json!({"op": "add", "path": "/spec/resources/cpus", "value": "0.01"}),
+            ]);
+        }
         let overlay = json!({
             "apiVersion": "kelson/v1",
             "kind": "Overlay",
@@ -249,6 +229,36 @@ impl PackageTest {
             },
         });
         Ok(yaml(&overlay) + "\n")
+    }
+
+    fn check_drill(&self, drill: &Drill, wrong: &mut impl FnMut(&str, &str)) {
+        if self.format < 2 {
+            wrong("/spec/drill", "a drill needs `format: 2`");
+        }
+        if self.client.is_none() {
+            wrong("/spec/drill", "a drill needs `spec.client`");
+        }
+        if self.from.is_some() {
+            wrong("/spec/from", "move this field to a test without `drill`");
+        }
+        if drill.roles.is_empty() {
+            wrong("/spec/drill/roles", "name at least one replica");
+        }
+        for (index, role) in drill.roles.iter().enumerate() {
+            if role.slot.is_some() == role.subset.is_some() {
+                let at = format!("/spec/drill/roles/{index}");
+                wrong(&at, "set exactly one of `slot` and `subset`");
+            }
+        }
+        if let Some(scale) = &drill.scale {
+            if scale.agents > MAX_AGENTS {
+                let message = format!("a drill adds at most {MAX_AGENTS} agents");
+                wrong("/spec/drill/scale/agents", &message);
+            }
+            if scale.up.is_empty() || scale.down.is_empty() {
+                wrong("/spec/drill/scale", "`up` and `down` must set an option");
+            }
+        }
     }
 
     fn faults(&self, package: &Package, document: &Document) -> Vec<Fault> {
@@ -278,12 +288,25 @@ impl PackageTest {
                 &format!("there is no package in tests/{from}"),
             );
         }
+        if !(1..=NEWEST_FORMAT).contains(&self.format) {
+            wrong("/spec/format", "the format is 1 or 2");
+        }
+        match &self.drill {
+            Some(drill) => self.check_drill(drill, &mut wrong),
+            None if document.value.pointer("/spec/steps").is_none() => {
+                wrong("/spec", "a test needs `steps` or `drill`");
+            }
+            None => {}
+        }
         let mut started = None;
         for (index, step) in self.steps.iter().enumerate() {
             let at = format!("/spec/steps/{index}");
             match step {
                 Step::Check(_) | Step::Start(_) if self.client.is_none() => {
                     wrong(&at, "this step needs `spec.client`");
+                }
+                Step::Kill(_) | Step::Replace(_) | Step::Profile(_) if self.drill.is_some() => {
+                    wrong(&at, "move this step to a test without `drill`");
                 }
                 Step::Start(_) => started = Some(at),
                 Step::Finish {} if started.is_none() => wrong(&at, "no client was started"),

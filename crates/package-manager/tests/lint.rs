@@ -127,7 +127,7 @@ fn each_mistake_gives_one_error_at_its_place() {
                 "check: [Hello]",
                 "kill: {workload: Service/web, slot: 0}",
             ),
-            "tests/smoke.yaml:7: there is no workload",
+            "tests/smoke.yaml:8: there is no workload",
         ),
         (
             ("tests/client.yaml", "retries", "retires"),
@@ -153,11 +153,14 @@ fn a_level_needs_a_check_after_what_it_claims() {
         );
         let files = package(
             "web",
-            &[(
-                "tests/smoke.yaml",
-                "  steps:\n    - check: [Hello]\n",
-                &steps,
-            )],
+            &[
+                ("tests/smoke.yaml", "  format: 2\n", ""),
+                (
+                    "tests/smoke.yaml",
+                    "  steps:\n    - check: [Hello]\n",
+                    &steps,
+                ),
+            ],
         );
         Level::of(
             &catalog([files])

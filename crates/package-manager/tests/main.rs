@@ -5,4 +5,5 @@ mod fixtures;
 mod install;
 mod lint;
 mod prediction;
+mod test_formats;
 mod upgrade;

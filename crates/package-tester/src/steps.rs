@@ -6,8 +6,7 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result, anyhow, bail, ensure};
 use kelson_model::object::{Health, ObjectKey, Sync};
-use kelson_model::report::{ObjectStatus, StatusReport, TaskList, TaskRow};
-use kelson_model::task::TaskState;
+use kelson_model::report::{ObjectStatus, StatusReport, TaskRow};
 use kelson_model::view::{List, VolumeView};
 use kelson_package_manager::{
     Instance, Package, PackageTest, Replica, Repository, Step, TestEnvironment, Values, fill,
@@ -18,21 +17,22 @@ use rustix::process::{Pid, Signal, kill_process_group, test_kill_process_group};
 use serde_json::{Map, Value, json};
 use tokio::time::{Instant, sleep, timeout};
 
-use super::cluster::{POLL_INTERVAL, TestCluster, kill_all};
+use crate::cluster::{POLL_INTERVAL, TestCluster};
+use crate::loopback::{Loopback, kill_all};
 
 /// The prefix of the client Jobs' names.
-const CLIENT: &str = "test-client-";
+pub(super) const CLIENT: &str = "test-client-";
 /// How long everything must stay healthy, so that a scheduler has noticed the last failure.
 const STABLE: Duration = Duration::from_millis(1500);
-/// Maximum number of tasks whose logs a failure shows.
-const MAX_LOGS: usize = 6;
 
 pub(super) struct Run<'a> {
-    cluster: &'a mut TestCluster,
-    package: &'a Package,
-    test: &'a PackageTest,
-    timeout: Duration,
-    report: fn(&str),
+    pub(super) cluster: &'a TestCluster,
+    /// Absent in a drill.
+    nodes: Option<&'a mut Loopback>,
+    pub(super) package: &'a Package,
+    pub(super) test: &'a PackageTest,
+    pub(super) timeout: Duration,
+    pub(super) report: fn(&str),
     /// The options and the profile so far, for a reinstall.
     set: Values,
     profile: String,
@@ -53,7 +53,7 @@ impl Drop for Run<'_> {
 
 impl<'a> Run<'a> {
     pub(super) fn new(
-        cluster: &'a mut TestCluster,
+        (cluster, nodes): (&'a TestCluster, Option<&'a mut Loopback>),
         package: &'a Package,
         test: &'a PackageTest,
         timeout: Duration,
@@ -61,6 +61,7 @@ impl<'a> Run<'a> {
     ) -> Self {
         Self {
             cluster,
+            nodes,
             package,
             test,
             timeout,
@@ -136,11 +137,17 @@ impl<'a> Run<'a> {
                     .await?
                     .into_iter()
                     .find_map(|it| it.agent_name);
-                self.cluster.replace(&agent.unwrap_or_default()).await
+                let nodes = self.nodes.as_mut().context("a drill has no such step")?;
+                nodes
+                    .replace(self.cluster, &agent.unwrap_or_default())
+                    .await
             }
             Step::Wait {} => self.await_healthy().await,
-            Step::Upgrade(set) => self.upgrade(&[], set).await,
-            Step::Profile(name) => self.upgrade(&["--profile", name], &Values::new()).await,
+            Step::Upgrade(set) => self.upgrade(&[], set).await.map(drop),
+            Step::Profile(name) => self
+                .upgrade(&["--profile", name], &Values::new())
+                .await
+                .map(drop),
             Step::Plan {
                 workload,
                 name,
@@ -182,7 +189,7 @@ impl<'a> Run<'a> {
         Ok(Repository::new(files, "kelson").instance(&self.package.name)?)
     }
 
-    fn key(&self, workload: &str) -> Result<ObjectKey> {
+    pub(super) fn key(&self, workload: &str) -> Result<ObjectKey> {
         let filled = fill(workload, &self.values()?);
         let (kind, name) = filled
             .split_once('/')
@@ -191,7 +198,7 @@ impl<'a> Run<'a> {
     }
 
     /// The cluster's status, unless the repository has errors.
-    async fn status(&self) -> Result<StatusReport> {
+    pub(super) async fn status(&self) -> Result<StatusReport> {
         let report: StatusReport = self.cluster.client()?.get_as("/v1/status", &[]).await?;
         let mut errors = report.sources.iter().flat_map(|it| &it.errors);
         match errors.find(|it| it.is_blocking()) {
@@ -242,18 +249,26 @@ impl<'a> Run<'a> {
         self.package_command(&arguments, &self.set).await.map(drop)
     }
 
-    async fn upgrade(&mut self, flags: &[&str], set: &Values) -> Result<()> {
+    /// Commits an upgrade, and returns the commit.
+    pub(super) async fn commit_upgrade(&mut self, flags: &[&str], set: &Values) -> Result<String> {
         let name = self.package.name.as_str();
-        let mut arguments = vec!["upgrade", name, "--catalog", "catalog", "--wait"];
+        let mut arguments = vec!["upgrade", name, "--catalog", "catalog"];
         arguments.extend_from_slice(flags);
         let answer = self.package_command(&arguments, set).await?;
-        ensure!(
-            answer.get("commit").is_some_and(Value::is_string),
-            "the upgrade changed nothing"
-        );
+        let commit = answer.get("commit").and_then(Value::as_str);
+        let commit = commit.context("the upgrade changed nothing")?.to_owned();
         self.set.extend(set.clone());
         self.profile = self.instance()?.record.profile;
-        self.await_healthy().await
+        Ok(commit)
+    }
+
+    /// The same, and waits for the rollout.
+    pub(super) async fn upgrade(&mut self, flags: &[&str], set: &Values) -> Result<String> {
+        let commit = self
+            .commit_upgrade(&[flags, &["--wait"]].concat(), set)
+            .await?;
+        self.await_healthy().await?;
+        Ok(commit)
     }
 
     async fn uninstall(&self) -> Result<()> {
@@ -316,7 +331,7 @@ impl<'a> Run<'a> {
         Ok(())
     }
 
-    async fn await_healthy(&self) -> Result<()> {
+    pub(super) async fn await_healthy(&self) -> Result<()> {
         let mut since = Instant::now();
         while since.elapsed() < STABLE {
             sleep(POLL_INTERVAL).await;
@@ -329,15 +344,19 @@ impl<'a> Run<'a> {
         Ok(())
     }
 
-    async fn start_client(&mut self, arguments: &[Value]) -> Result<String> {
+    pub(super) async fn start_client(&mut self, arguments: &[Value]) -> Result<String> {
         self.clients += 1;
-        let (name, directory) = (
-            format!("{CLIENT}{}", self.clients),
-            format!("../catalog/{}", self.package.name),
-        );
+        let name = format!("{CLIENT}{}", self.clients);
+        self.commit_client(&name, arguments).await?;
+        Ok(name)
+    }
+
+    /// Creates a client's Job, or replaces its run.
+    pub(super) async fn commit_client(&self, name: &str, arguments: &[Value]) -> Result<()> {
+        let directory = format!("../catalog/{}", self.package.name);
         let overlay = self.test.client_overlay(
             (self.package, &directory),
-            (&name, arguments),
+            (name, arguments),
             &self.values()?,
             &self.environment(),
         )?;
@@ -345,11 +364,10 @@ impl<'a> Run<'a> {
             self.cluster.path(&format!("repo/kelson/{name}.yaml")),
             overlay,
         )?;
-        self.cluster.commit(&format!("Run {name}")).await?;
-        Ok(name)
+        self.cluster.commit(&format!("Run {name}")).await.map(drop)
     }
 
-    async fn await_client(&self, name: &str) -> Result<()> {
+    pub(super) async fn await_success(&self, name: &str) -> Result<()> {
         loop {
             match self
                 .status()
@@ -358,7 +376,7 @@ impl<'a> Run<'a> {
                 .iter()
                 .find(|it| it.name == name)
             {
-                Some(job) if job.is_done() => break,
+                Some(job) if job.is_done() => return Ok(()),
                 Some(job) if job.health == Health::Degraded => {
                     bail!(
                         "{name} failed: {}",
@@ -368,6 +386,11 @@ impl<'a> Run<'a> {
                 _ => sleep(POLL_INTERVAL).await,
             }
         }
+    }
+
+    /// Waits for its success, and reports its last line.
+    async fn await_client(&self, name: &str) -> Result<()> {
+        self.await_success(name).await?;
         let arguments = [
             "logs",
             name,
@@ -386,7 +409,7 @@ impl<'a> Run<'a> {
     }
 
     /// Waits until the replica has a running task.
-    async fn tasks_of(&self, replica: &Replica) -> Result<Vec<TaskRow>> {
+    pub(super) async fn tasks_of(&self, replica: &Replica) -> Result<Vec<TaskRow>> {
         let (key, client) = (self.key(&replica.workload)?, self.cluster.client()?);
         loop {
             let subsets = client
@@ -484,67 +507,6 @@ impl<'a> Run<'a> {
             .retain(|it| test_kill_process_group(*it).is_ok());
         ensure!(status.success(), "the command failed ({status})");
         Ok(())
-    }
-
-    /// The state of the cluster, and the logs of the tasks that are most likely to say what failed.
-    pub(super) async fn diagnosis(&self) -> String {
-        let mut text = String::new();
-        for arguments in [["status", "-A"], ["tasks", "-A"]] {
-            text.push_str(
-                &self
-                    .cluster
-                    .kelson(&arguments)
-                    .await
-                    .unwrap_or_else(|it| format!("{it}\n")),
-            );
-        }
-        let Ok(client) = self.cluster.client() else {
-            return text;
-        };
-        let mut all = client
-            .get_as::<TaskList>("/v1/tasks", &[("all", "true")])
-            .await
-            .map(|it| it.items)
-            .unwrap_or_default();
-        all.retain(|it| it.state != TaskState::Finished && it.state != TaskState::Killed);
-        all.sort_by_key(|it| {
-            (
-                !it.name.starts_with(CLIENT),
-                it.ready,
-                std::cmp::Reverse(it.started_at.clone()),
-            )
-        });
-        let mut shown = Vec::new();
-        for task in &all {
-            // One ended and one live task of each slot.
-            if shown.len() < MAX_LOGS && !shown.contains(&(&task.name, task.is_ended)) {
-                shown.push((&task.name, task.is_ended));
-                let arguments = [
-                    "logs",
-                    &task.id,
-                    "--lines",
-                    "30",
-                    "-n",
-                    task.workload.namespace.as_str(),
-                ];
-                let output = self
-                    .cluster
-                    .command("kelson")
-                    .args(arguments)
-                    .output()
-                    .await;
-                let log = output
-                    .map(|it| [it.stdout, it.stderr].concat())
-                    .unwrap_or_default();
-                text.push_str(&format!(
-                    "--- {} ({})\n{}",
-                    task.name,
-                    task.id,
-                    String::from_utf8_lossy(&log)
-                ));
-            }
-        }
-        text
     }
 }
 

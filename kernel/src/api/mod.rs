@@ -39,7 +39,7 @@ pub use connections::spawn_acceptor;
 pub use git_port::{GitCall, GitError, GitFuture, GitPort, Repositories};
 pub use package_port::{
     InstallDelivery, InstallError, InstallReport, InstallRequest, InstalledPackages,
-    PackageConnection, PackageInstance, PackageOption, PackagePort, PackageView,
+    PackageConnection, PackageEpisode, PackageInstance, PackageOption, PackagePort, PackageView,
 };
 pub use rollback_warnings::WithWarnings;
 pub use serve::{run_api, serve_api, serve_with_ui};

@@ -56,6 +56,22 @@ pub struct PackageView {
     pub requires: Vec<String>,
     /// Its manual, in Markdown.
     pub readme: String,
+    /// The level that its tests earned: `alpha`, `beta` or `production`. Absent without a record.
+    pub level: Option<String>,
+    /// What a writing client saw in each episode of its drill.
+    pub episodes: Vec<PackageEpisode>,
+}
+
+/// One episode of a package's drill.
+#[derive(Debug, Clone, Serialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct PackageEpisode {
+    /// Its name, such as `node-loss`.
+    pub name: String,
+    /// The longest time between two acknowledged writes. Absent for a restore.
+    pub longest_pause_ms: Option<u64>,
+    /// The number of acknowledged writes that were lost.
+    pub lost_writes: u64,
 }
 
 /// An option of a package. All values are written as a user would type them.

@@ -6,13 +6,14 @@ use kelson_model::object::Namespace;
 use kelson_model::report::API_VERSION;
 use kelson_package_manager::Checkout;
 use kelson_package_manager::{
-    Catalog, DEV, Instance, OptionSpec, Origin, PRODUCTION, Package, Values, text_of,
+    Catalog, DEV, Instance, OptionSpec, Origin, PRODUCTION, Package, TestResults, Values, text_of,
 };
 use serde::Serialize;
 use serde_json::{Value, json};
 
 use super::catalogs::CatalogFlags;
 use super::connections;
+use super::results::{episode_table, seconds};
 use crate::connect::local_dev;
 use crate::context::Context;
 use crate::dev_directory::LiveDev;
@@ -95,6 +96,7 @@ struct Entry {
     versions: Vec<String>,
     description: String,
     keywords: Vec<String>,
+    results: Option<TestResults>,
 }
 
 /// An invalid package is reported and left out.
@@ -106,22 +108,31 @@ fn entries(catalog: &Catalog) -> Vec<Entry> {
             )));
         });
         let versions = Vec::from_iter(versions.ok()?.into_iter().map(|it| it.spec.version));
-        let spec = catalog.package(&name, None).ok()?.spec;
+        let package = catalog.package(&name, None).ok()?;
+        let (results, spec) = (package.results(), package.spec);
         Some(Entry {
             name,
             version: spec.version,
             versions,
             description: spec.description,
             keywords: spec.keywords,
+            results,
         })
     };
     catalog.names().into_iter().filter_map(entry).collect()
 }
 
 fn entry_table(entries: &[Entry], palette: Palette) -> String {
-    let mut table = Table::new(["PACKAGE", "VERSION", "DESCRIPTION"]);
+    let mut table = Table::new(["PACKAGE", "VERSION", "LEVEL", "PAUSE", "DESCRIPTION"]);
     for it in entries {
-        table.push([&it.name, &it.version, &it.description].map(Cell::plain));
+        let results = it.results.as_ref();
+        table.push([
+            Cell::plain(&it.name),
+            Cell::plain(&it.version),
+            Cell::optional(results.map(|it| it.level.word())),
+            Cell::optional(results.and_then(TestResults::longest_pause_ms).map(seconds)),
+            Cell::plain(&it.description),
+        ]);
     }
     table.render(palette)
 }
@@ -258,13 +269,14 @@ pub(super) async fn show(arguments: &Show, context: &Context) -> Result<Exit> {
     if let Some(instance) = &instance {
         connect = connections::for_instance(instance, context.client().await.ok().as_ref()).await?;
     }
-    let spec = &package.spec;
+    let (spec, results) = (&package.spec, package.results());
     let answer = json!({
         "apiVersion": API_VERSION, "kind": "Package", "name": package.name, "version": spec.version,
         "description": spec.description, "homepage": spec.homepage, "license": spec.license,
         "keywords": spec.keywords, "profiles": package.profiles(), "options": options,
         "secrets": spec.secrets, "dependencies": spec.dependencies, "requires": spec.requires,
         "readme": readme, "instance": instance.as_ref().map(InstanceView::new), "connect": connect,
+        "results": results,
     });
     let palette = context.palette();
     print(context.format(), &answer, |_| {
@@ -274,6 +286,7 @@ pub(super) async fn show(arguments: &Show, context: &Context) -> Result<Exit> {
                 &option_table(&options, instance.is_some(), palette),
                 palette,
             )
+            + &episode_table(results.as_ref().map_or(&[], |it| &it.episodes), palette)
             + &section("Connect", &connections::text(&connect), palette)
     })?;
     Ok(Exit::Success)
@@ -308,6 +321,10 @@ fn overview(package: &Package, instance: Option<&Instance>, palette: Palette) ->
         ("Description", Some(spec.description.clone())),
         ("Homepage", spec.homepage.clone()),
         ("License", spec.license.clone()),
+        (
+            "Level",
+            package.results().map(|it| it.level.word().to_owned()),
+        ),
         ("Profiles", Some(package.profiles().join(", "))),
         (
             "Dependencies",

@@ -10,6 +10,7 @@ mod command;
 mod connections;
 mod lock;
 mod progress;
+mod results;
 mod testing;
 
 pub(crate) use command::{Package, run};

@@ -1,11 +1,15 @@
 //! `kelson package test`: lints a package, runs its tests one after another, and awards a level.
 
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use anyhow::{Result, bail};
+use anyhow::{Context as _, Result, bail};
 use clap::Args;
 use kelson_model::report::API_VERSION;
-use kelson_package_manager::{Error, Level, Package, PackageTest};
+use kelson_package_manager::{
+    Catalog, Episode, EpisodeResult, Error, Level, Origin, Package, PackageTest, RESULTS_FILE,
+    TestResults,
+};
 use kelson_package_tester::TestRunner;
 use serde::Serialize;
 use serde_json::json;
@@ -13,7 +17,9 @@ use tokio::signal::unix::{SignalKind, signal};
 use tokio::time::Instant;
 
 use crate::commands::inspect::wait::parse_duration;
+use crate::commands::manifests::local::open_checker;
 use crate::commands::package::authoring::Lint;
+use crate::commands::package::results::episode_table;
 use crate::context::Context;
 use crate::exit::{Exit, Failure};
 use crate::output::{Cell, Table, Tint, eprint_line, print, sanitize_lines};
@@ -26,7 +32,13 @@ pub(super) struct Test {
     /// Run only this test; may be repeated
     #[arg(long = "test", value_name = "NAME")]
     only: Vec<String>,
-    /// Leave the cluster of a failed test running, and run no further test
+    /// Play only this episode of a drill; may be repeated
+    #[arg(long = "episode", value_name = "NAME", value_parser = parse_episode)]
+    episodes: Vec<Episode>,
+    /// Write the level and the measured pauses to the package's tests/results.json
+    #[arg(long, conflicts_with_all = ["only", "episodes"])]
+    record: bool,
+    /// Leave the cluster of a failed test running, or a drill's logs, and run no further test
     #[arg(long)]
     keep: bool,
     /// Time limit of the install and of each step [default: the test's]
@@ -41,6 +53,30 @@ struct Outcome {
     passed: bool,
     took_ms: u64,
     error: Option<String>,
+    episodes: Vec<EpisodeResult>,
+}
+
+fn parse_episode(text: &str) -> Result<Episode, String> {
+    let found = Episode::ALL.into_iter().find(|it| it.word() == text);
+    found.ok_or_else(|| {
+        format!(
+            "choose from: {}",
+            Episode::ALL.map(Episode::word).join(", ")
+        )
+    })
+}
+
+/// The file that `--record` writes.
+fn record_path(catalog: &Catalog, tests: &[PackageTest]) -> Result<PathBuf> {
+    let Origin::Package(directory) = catalog.origin() else {
+        let failure = Failure::usage("--record needs the package's directory");
+        bail!(failure.with_hint("pass its path, such as ./queue"));
+    };
+    if tests.iter().all(|it| it.format < 2) {
+        let failure = Failure::usage("--record needs tests of format 2");
+        bail!(failure.with_hint("add `format: 2` to the `spec` of each test"));
+    }
+    Ok(Path::new(directory).join(RESULTS_FILE))
 }
 
 pub(super) async fn run(arguments: &Test, context: &Context) -> Result<Exit> {
@@ -51,10 +87,13 @@ pub(super) async fn run(arguments: &Test, context: &Context) -> Result<Exit> {
             findings.errors
         ));
     }
-    let tests = selected(&package, &arguments.only)?;
+    let tests = selected(&package, arguments)?;
+    let record = arguments.record.then(|| record_path(&catalog, &tests));
+    let (record, checker) = (record.transpose()?, open_checker()?);
     let runner = TestRunner {
-        package: &package,
-        catalog: &catalog,
+        package: package.clone(),
+        catalog,
+        episodes: arguments.episodes.clone(),
         keep: arguments.keep,
         timeout: arguments.timeout,
         report: |text| eprint_line(&sanitize_lines(text)),
@@ -68,7 +107,7 @@ pub(super) async fn run(arguments: &Test, context: &Context) -> Result<Exit> {
     for test in &tests {
         let started = Instant::now();
         let outcome = tokio::select! {
-            outcome = runner.run(test) => outcome,
+            outcome = runner.run(test, &checker) => outcome,
             _ = terminate.recv() => return Ok(Exit::Interrupted),
             _ = hangup.recv() => return Ok(Exit::Interrupted),
         };
@@ -76,14 +115,25 @@ pub(super) async fn run(arguments: &Test, context: &Context) -> Result<Exit> {
             name: test.name.clone(),
             passed: outcome.is_ok(),
             took_ms: u64::try_from(started.elapsed().as_millis()).unwrap_or(u64::MAX),
-            error: outcome.err().map(|it| format!("{it:#}")),
+            error: outcome.as_ref().err().map(|it| format!("{it:#}")),
+            episodes: outcome.unwrap_or_default(),
         });
         if arguments.keep && outcomes.iter().any(|it| !it.passed) {
             break;
         }
     }
     let passed = outcomes.iter().all(|it| it.passed);
-    let level = Level::of(&tests).filter(|_| passed);
+    let level = Level::of(&tests).filter(|_| passed && arguments.episodes.is_empty());
+    let episodes = Vec::from_iter(outcomes.iter().flat_map(|it| it.episodes.clone()));
+    if let (Some(path), Some(level)) = (record, level) {
+        let results = TestResults {
+            level,
+            digest: package.digest(),
+            episodes: episodes.clone(),
+        };
+        std::fs::write(&path, serde_json::to_string_pretty(&results)? + "\n")
+            .with_context(|| format!("cannot write {}", path.display()))?;
+    }
     let answer = json!({
         "apiVersion": API_VERSION, "kind": "PackageTestReport", "package": package.name,
         "version": package.spec.version, "passed": passed, "level": level, "tests": outcomes,
@@ -105,8 +155,9 @@ pub(super) async fn run(arguments: &Test, context: &Context) -> Result<Exit> {
             ]);
         }
         format!(
-            "{}level: {}\n",
+            "{}{}level: {}\n",
             table.render(context.palette()),
+            episode_table(&episodes, context.palette()),
             level.map_or("none", Level::word)
         )
     })?;
@@ -117,7 +168,8 @@ pub(super) async fn run(arguments: &Test, context: &Context) -> Result<Exit> {
     })
 }
 
-fn selected(package: &Package, only: &[String]) -> Result<Vec<PackageTest>> {
+fn selected(package: &Package, arguments: &Test) -> Result<Vec<PackageTest>> {
+    let only = &arguments.only;
     let mut tests = package.tests()?;
     let names = Vec::from_iter(tests.iter().map(|it| it.name.clone()));
     if names.is_empty() {
@@ -132,5 +184,18 @@ fn selected(package: &Package, only: &[String]) -> Result<Vec<PackageTest>> {
         bail!(failure.with_hint(format!("choose from: {}", names.join(", "))));
     }
     tests.retain(|it| only.is_empty() || only.contains(&it.name));
+    let plays = |test: &PackageTest, episode: &Episode| {
+        let drill = test.drill.as_ref();
+        drill.is_some_and(|it| it.episodes().contains(episode))
+    };
+    let wanted = &arguments.episodes;
+    if let Some(unknown) = wanted
+        .iter()
+        .find(|it| !tests.iter().any(|test| plays(test, it)))
+    {
+        let message = format!("no selected test plays the episode {}", unknown.word());
+        bail!(Failure::usage(message).with_hint("describe it in the test's `drill`"));
+    }
+    tests.retain(|test| wanted.is_empty() || wanted.iter().any(|it| plays(test, it)));
     Ok(tests)
 }

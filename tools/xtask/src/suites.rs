@@ -128,6 +128,12 @@ pub(crate) const SUITES: &[Suite] = &[
         prepare: |_, _| Ok(()),
     },
     Suite {
+        name: "package-drill",
+        about: "checks that a drill fails a package that pauses or loses writes",
+        tests: &["::slow_package_drill_"],
+        prepare: |_, _| Ok(()),
+    },
+    Suite {
         name: "catalog-etcd",
         about: "replaces, kills and upgrades the members of the etcd package",
         tests: &["slow_catalog_etcd"],

@@ -1,7 +1,8 @@
 //! Converts packages and instances to their JSON.
 
 use kelson_kernel::api::{
-    GitError, InstalledPackages, PackageConnection, PackageInstance, PackageOption, PackageView,
+    GitError, InstalledPackages, PackageConnection, PackageEpisode, PackageInstance, PackageOption,
+    PackageView,
 };
 use kelson_package_manager::{Catalog, Error, Instance, OptionSpec, Package, text_of};
 use kelson_reconciler_core::manifest::is_within;
@@ -39,6 +40,13 @@ fn package(package: Package) -> Result<PackageView, Error> {
     };
     let options = package.options().into_iter().map(option).collect();
     let readme = package.files.get("README.md").cloned().unwrap_or_default();
+    let results = package.results();
+    let episodes = results.iter().flat_map(|it| &it.episodes);
+    let episodes = episodes.map(|it| PackageEpisode {
+        name: it.name.clone(),
+        longest_pause_ms: it.longest_pause_ms,
+        lost_writes: it.lost_writes,
+    });
     let spec = package.spec;
     let requires = spec.requires.iter();
     let requires = requires.map(|it| format!("{}={}", it.attribute, it.like));
@@ -55,6 +63,8 @@ fn package(package: Package) -> Result<PackageView, Error> {
         dependencies: spec.dependencies.into_iter().map(|it| it.package).collect(),
         requires: requires.collect(),
         readme: String::from_utf8_lossy(&readme).into_owned(),
+        level: results.as_ref().map(|it| it.level.word().to_owned()),
+        episodes: episodes.collect(),
     })
 }
 

@@ -150,6 +150,8 @@ pub(crate) const CRATES: &[CrateRule] = &[
         &[
             "kelson-trust",
             "kelson-api-client",
+            "kelson-dependencies",
+            "kelson-http-client",
             "kelson-model",
             "kelson-package-manager",
             "kelson-reconciler",
