@@ -6,6 +6,7 @@ import { Loaded } from "@/components/Loaded";
 import { Page } from "@/components/Page";
 import { useParam } from "@/shell/useParam";
 import { Installed } from "./Installed";
+import { Level } from "./Level";
 import { type Package, packageHref, useCatalog } from "./usePackages";
 import "./packages.css";
 
@@ -16,6 +17,7 @@ function Tile({ item }: { item: Package }) {
         <h2 className="grow">
           <Link href={packageHref(`/${item.name}`)}>{item.name}</Link>
         </h2>
+        <Level item={item} />
         <span className="muted">{item.version}</span>
       </div>
       <p className="grow">{item.description}</p>

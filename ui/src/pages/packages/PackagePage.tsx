@@ -5,6 +5,7 @@ import { deferred } from "@/components/deferred";
 import { Facts } from "@/components/Facts";
 import { Page } from "@/components/Page";
 import { Installed } from "./Installed";
+import { DrillResults, Level } from "./Level";
 import { packageHref } from "./usePackages";
 import { WithPackage } from "./WithPackage";
 
@@ -34,7 +35,12 @@ export function PackagePage() {
         <Page
           title={item.name}
           subtitle={item.description}
-          badges={<Badge>{item.version}</Badge>}
+          badges={
+            <>
+              <Badge>{item.version}</Badge>
+              <Level item={item} />
+            </>
+          }
           crumbs={[{ label: "Packages", href: packageHref("") }]}
           actions={
             <Link className="button primary" href={packageHref(`/${item.name}/install`)}>
@@ -66,6 +72,7 @@ export function PackagePage() {
                   ]}
                 />
               </Card>
+              <DrillResults item={item} />
               <Installed narrow matches={(instance) => instance.package === item.name} />
             </div>
           </div>
