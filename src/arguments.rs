@@ -216,6 +216,8 @@ pub(crate) enum CliCommand {
     Token(commands::security::token::Token),
     /// Manage permissions, authentication and the cluster CA
     Access(commands::security::access::Access),
+    /// Show or rotate the CA that issues the certificates of tasks
+    WorkloadCa(commands::security::workload_ca::WorkloadCa),
     /// Configure receivers, credentials, registries and log sinks
     Config(commands::cluster::config::Config),
     /// Show the audit log of changes and denied requests
@@ -333,6 +335,7 @@ mod tests {
                 "doctor",
                 "token",
                 "access",
+                "workload-ca",
                 "config",
                 "audit",
                 "login",

@@ -172,6 +172,8 @@ const GROUPS: &[(&str, &[&str])] = &[
             "secret show db-password",
             "secret edit db-password",
             "secret rotate --new-key",
+            "workload-ca show",
+            "workload-ca rotate --wait",
             "config list",
             "config set receiver chat endpoint=@slack-url sources=Source/shop",
             "config set git acme url=https://forge.example.org/acme/ token=@-",

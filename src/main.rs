@@ -206,6 +206,9 @@ fn run(verb: CliCommand, context: &Context) -> Result<ExitCode> {
         CliCommand::Audit(audit) => {
             runtime::run_command(commands::security::audit::run(&audit, context))
         }
+        CliCommand::WorkloadCa(ca) => {
+            runtime::run_command(commands::security::workload_ca::run(&ca, context))
+        }
         CliCommand::Access(access) => {
             runtime::run_command(commands::security::access::run(&access, context))
         }

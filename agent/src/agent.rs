@@ -12,6 +12,7 @@ use tokio::sync::{mpsc, watch};
 use tokio::task::{JoinHandle, JoinSet};
 use tonic::transport::Channel;
 
+use crate::certificates::run_renewal;
 use crate::conditions::Conditions;
 use crate::config::{AgentConfig, AgentError, ShutdownMode};
 use crate::connection::{AssignmentProgress, SessionContext, channel, run_connection};
@@ -93,6 +94,7 @@ impl Agent {
         let launcher = Arc::clone(&prepared.launcher);
         let root = launcher.layout.root().to_owned();
         proxy.spawn(crate::usage_history::record(root, notices.clone()));
+        proxy.spawn(run_renewal(Arc::clone(&launcher), notices.clone(), links));
         let pressure = Monitor::new(launcher, notices.clone(), conditions.clone(), minimum_free);
         let (registered, registered_receiver) = watch::channel(None);
         let attachment = SessionContext {

@@ -26,6 +26,7 @@ use tokio::sync::{Semaphore, mpsc};
 use tonic::transport::Channel;
 
 use crate::blob_cache::BlobCache;
+use crate::certificates::{CertificateFiles, Certificates};
 use crate::cgroup_migration::has_unseen_oom_kill;
 use crate::cluster_config::ClusterConfig;
 use crate::config::AgentConfig;
@@ -65,6 +66,7 @@ pub(crate) struct Launcher {
     pub(crate) isolation: Isolation,
     pub(crate) blobs: BlobCache,
     pub(crate) secrets: Secrets,
+    pub(crate) certificates: Certificates,
     pub(crate) images: Store,
     pub(crate) dependencies: Dependencies,
     pub(crate) drivers: Drivers,
@@ -106,6 +108,7 @@ impl Launcher {
             ),
             volumes: Volumes::new(layout.volumes()),
             blobs: BlobCache::new(layout.blobs(), kernel.clone()),
+            certificates: Certificates::new(layout.clone(), kernel.clone()),
             secrets: Secrets::new(kernel),
             images: Store::with_owners(
                 layout.images(),
@@ -440,6 +443,7 @@ impl Launcher {
         self.release(task);
         let spec = read_record::<SpecRecord>(&directory, SPEC).ok().flatten();
         let order = spec.map(|spec| spec.order);
+        CertificateFiles::remove(&self.layout, task);
         crate::scratch::release(&self.layout, task);
         log_shipping::finish(&self.cluster.shipper, task);
         self.retained_logs.retain(&directory, task, order.as_ref());

@@ -30,6 +30,7 @@ mod agent;
 mod backup;
 mod blob_cache;
 mod capacity;
+mod certificates;
 mod cgroup_migration;
 mod clock;
 mod cluster_config;

@@ -5,6 +5,7 @@ use std::path::Path;
 
 use kelson_model::id::TaskId;
 
+use crate::certificates::CertificateFiles;
 use crate::config::AgentError;
 use crate::driver::remove_firewall;
 use crate::identity::lock_directory;
@@ -36,6 +37,7 @@ pub fn kill_all_tasks(data_dir: &Path) -> Result<(), AgentError> {
             left.push(task.to_string());
         }
         processes.remove_groups();
+        CertificateFiles::remove(&layout, task);
     }
     crate::proxy::stop(layout.root());
     remove_firewall(&layout);

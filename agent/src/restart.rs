@@ -136,6 +136,7 @@ pub(crate) fn clear_run(directory: &Path) -> io::Result<()> {
         PREVIOUS,
         CHECKPOINT,
         kelson_shim::record::SCRATCH,
+        crate::certificates::LINK,
     ];
     for entry in fs::read_dir(directory)? {
         let entry = entry?;

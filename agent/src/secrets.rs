@@ -125,7 +125,7 @@ impl Secrets {
 }
 
 /// Whether a retry would fail in the same way.
-fn is_permanent(code: Code) -> bool {
+pub(crate) fn is_permanent(code: Code) -> bool {
     matches!(
         code,
         Code::FailedPrecondition

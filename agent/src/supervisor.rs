@@ -98,6 +98,8 @@ pub(crate) enum SupervisorEvent {
     ListTasks(oneshot::Sender<Vec<LiveTask>>),
     /// Stops a task quickly, deletes its scratch space, and reports it as failed.
     Evict { task: TaskId, message: String },
+    /// Replaces the warning in a task's status.
+    Warn(TaskId, String),
     /// The agent is shutting down.
     Shutdown(ShutdownMode),
 }
@@ -392,6 +394,7 @@ impl Supervisor {
             SupervisorEvent::Evict { task, message } => {
                 self.handle_input(task, Input::Evict { message })
             }
+            SupervisorEvent::Warn(task, text) => self.handle_input(task, Input::Warning(text)),
             SupervisorEvent::Shutdown(_) => {
                 self.stopping_since = Some(Instant::now());
                 self.send_leaving();

@@ -13,6 +13,7 @@ mod autoscale;
 mod backups;
 mod canary_analysis;
 mod catalog;
+mod certificates;
 mod cluster;
 mod cluster_config;
 mod command_line;

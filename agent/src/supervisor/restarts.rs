@@ -4,6 +4,7 @@ use kelson_agent_core::{Input, TaskOrder};
 use kelson_model::id::TaskId;
 
 use super::Supervisor;
+use crate::certificates::CertificateFiles;
 use crate::restart::{check_upstream, save_state, sync_state};
 
 impl Supervisor {
@@ -77,6 +78,9 @@ impl Supervisor {
         let machine = self.tasks.get(&task).map(|it| &it.machine);
         if let Some(machine) = machine.filter(|it| it.state().is_terminal()) {
             drop(self.launcher.secrets.take(task));
+            let layout = self.launcher.layout.clone();
+            self.work
+                .spawn_blocking(move || CertificateFiles::remove(&layout, task));
             if machine.is_evicted() {
                 self.purge_evicted(task);
             }

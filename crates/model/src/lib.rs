@@ -31,7 +31,7 @@ pub use network::{
 pub use nodes::{agent, backup, cluster, config, doctor, member, node_health, pool, session};
 pub use scheduling::{guarantee_check, moves, namespace, placement, priority};
 pub use security::{
-    access, audit, ca, enrol, grant, grants, principal, secret, task_security, token,
+    access, audit, ca, enrol, grant, grants, principal, secret, task_security, token, workload_ca,
 };
 pub use values::{id, quantity, resources, spec, text, time};
 pub use workloads::{

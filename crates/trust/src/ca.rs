@@ -26,7 +26,7 @@ use crate::redacted_string::{Secret, random_bytes};
 
 const DAY: u64 = 24 * 60 * 60 * 1000;
 /// The lifetime of a CA.
-const CA_LIFETIME: Millis = Millis(3650 * DAY);
+pub(crate) const CA_LIFETIME: Millis = Millis(3650 * DAY);
 /// The lifetime of a node's certificate, which is renewed after two thirds of it.
 pub const NODE_CERT_LIFETIME: Millis = Millis(90 * DAY);
 /// The lifetime of a user's certificate.
@@ -237,7 +237,7 @@ impl CertificateAuthority {
     }
 }
 
-fn parse_csr(request: &str) -> Result<CertificateSigningRequestParams, TrustError> {
+pub(crate) fn parse_csr(request: &str) -> Result<CertificateSigningRequestParams, TrustError> {
     let unusable = |why: String| TrustError::unusable("the certificate request", why);
     if request.len() > MAX_CSR_BYTES {
         return Err(unusable(format!("it has more than {MAX_CSR_BYTES} bytes")));
@@ -275,7 +275,7 @@ fn alternative_name(host: &str) -> Result<SanType, TrustError> {
 }
 
 /// The validity period and serial number of a new certificate.
-fn params(now: WallTime, lifetime: Millis) -> Result<CertificateParams, TrustError> {
+pub(crate) fn params(now: WallTime, lifetime: Millis) -> Result<CertificateParams, TrustError> {
     let at = |ms: u64| {
         let seconds = i64::try_from(ms / 1000).unwrap_or(i64::MAX);
         OffsetDateTime::from_unix_timestamp(seconds)

@@ -39,6 +39,7 @@ mod server_certificate;
 mod tls;
 mod token;
 mod unverified;
+mod workload_ca;
 
 pub use acceptor::PortAcceptor;
 pub use acme::{AcmeAccount, AcmeError};
@@ -79,3 +80,4 @@ pub use server_certificate::{CertificateError, ServerCertificate, SniAcceptor};
 pub use tls::{ClientTls, Protocol, ServerTls, explain, install_tls_provider, is_rejection};
 pub use token::{ParseTokenError, Token, hash_of, is_same_hash};
 pub use unverified::connect_unverified;
+pub use workload_ca::WorkloadIssuer;

@@ -214,6 +214,7 @@ fn is_forwardable(command: &Command) -> bool {
         | Command::RecordShipping(_)
         | Command::RecordAudit(_)
         | Command::RotateCa(_)
+        | Command::ChangeWorkloadCa(_)
         | Command::AcknowledgeCaRotation(_)
         | Command::RecordBlobs(_)
         | Command::RecordUnknownTasks(_)

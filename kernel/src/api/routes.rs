@@ -10,7 +10,7 @@ use kelson_model::workload_record::WorkloadRecordView;
 use kelson_model::{
     audit, backup, backup_status, ca, cluster, config, dependencies, endpoints, enrol, framework,
     grant, history, id, image_pins, loss, member, moves, preview, report, repository, request,
-    secret, spec, summary, token, usage, view,
+    secret, spec, summary, token, usage, view, workload_ca,
 };
 use kelson_telemetry::recommendation::Recommendations;
 use kelson_telemetry::report::{AccessLog, MetricsHistory};
@@ -411,6 +411,14 @@ fn security() -> Vec<Route> {
             .to(handlers::ca::receive_key),
         get::<ca::CaReport>("/v1/ca", "Get the state of CA rotation").to(handlers::ca::report),
         post::<ca::CaRequest, ca::CaReport>("/v1/ca", "Rotate the CA").to(handlers::ca::rotate),
+        get::<workload_ca::WorkloadCaReport>("/v1/workload-ca", "List the workload CAs")
+            .to(handlers::workload_ca::show),
+        post::<workload_ca::WorkloadCaRotation, workload_ca::WorkloadCaReport>(
+            "/v1/workload-ca",
+            "Rotate the workload CA",
+        )
+        .to(handlers::workload_ca::rotate)
+        .on_leader(),
         get::<config::ConfigReport>("/v1/config", "List the cluster configuration")
             .to(handlers::config::list),
         post::<config::ConfigRequest, config::ConfigAnswer>(

@@ -8,6 +8,7 @@ use axum::middleware::{Next, from_fn, from_fn_with_state};
 use axum::response::Response;
 use axum::{Extension, Router};
 use kelson_proto::v1::agents_server::AgentsServer;
+use kelson_proto::v1::certificates_server::CertificatesServer;
 use kelson_proto::v1::configuration_server::ConfigurationServer;
 use kelson_proto::v1::discovery_server::DiscoveryServer;
 use kelson_proto::v1::kernel_server::KernelServer;
@@ -18,6 +19,7 @@ use tokio::net::TcpListener;
 
 use super::git_port::Repositories;
 use crate::api::agents::agent_service;
+use crate::api::agents::certificate_service::CertificateService;
 use crate::api::agents::config_service::ConfigService;
 use crate::api::auth::access_control;
 use crate::api::handlers::secrets::SecretService;
@@ -79,11 +81,13 @@ pub async fn serve_with_ui(
         .max_encoding_message_size(kelson_proto::MAX_MESSAGE);
     let (serving, is_serving) = tokio::sync::watch::channel(());
     let discovery = DiscoveryService::new(kernel.clone(), is_serving);
+    let certificates = CertificateService::new(kernel.clone());
     let mut grpc = tonic::service::Routes::new(agents)
         .add_service(clients)
         .add_service(DiscoveryServer::new(discovery))
         .add_service(ConfigurationServer::new(ConfigService(kernel.clone())))
         .add_service(SecretsServer::new(SecretService(kernel.clone())))
+        .add_service(CertificatesServer::new(certificates))
         .add_service(relay);
     // Over TLS, only the acceptor serves Raft, because it verifies the sending member.
     if trust.is_none() {

@@ -14,6 +14,7 @@ mod memory_quotas;
 mod rounds;
 mod self_upgrade;
 mod transfers;
+mod workload_ca;
 
 pub use crate::handle::leader_term::{LeaderLoopResult, LeaderTerm};
 pub(crate) use clock_skew::{run_clock, sync_epoch};

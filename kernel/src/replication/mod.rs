@@ -7,3 +7,4 @@ pub(crate) mod component_loader;
 pub(crate) mod divergence;
 pub(crate) mod secret_keys;
 pub(crate) mod secret_values;
+pub(crate) mod workload_ca;

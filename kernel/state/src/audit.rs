@@ -160,6 +160,7 @@ impl Command {
                 RotateCa::Drop { .. } => "the old CA is dropped",
             }
             .to_owned(),
+            Self::ChangeWorkloadCa(change) if change.is_requested() => "rotate".to_owned(),
             Self::ChangeUpgrade(change) => match &**change {
                 ChangeUpgrade::Requested(ClusterChange::Upload(program)) => {
                     format!("upload {}", program.signed.name)
@@ -199,6 +200,7 @@ impl Command {
             | Self::Scale(_)
             | Self::RecordRouteStatuses(_)
             | Self::RecordAcme(_)
+            | Self::ChangeWorkloadCa(_)
             | Self::RecordShipping(_)
             | Self::RecordBackups(_)
             | Self::DeclareAllLost(_)

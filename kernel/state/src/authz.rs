@@ -623,6 +623,9 @@ impl Command {
             | Self::SetProvider(_)
             | Self::SetConfig(_)
             | Self::RotateCa(_) => (Role::Admin, AccessScope::ClusterWide),
+            Self::ChangeWorkloadCa(it) if it.is_requested() => {
+                (Role::Admin, AccessScope::ClusterWide)
+            }
             Self::ChangeUpgrade(change) => match **change {
                 ChangeUpgrade::Requested(ClusterChange::Upload(_)) => {
                     (Role::Admin, AccessScope::ClusterWide)
@@ -661,6 +664,7 @@ impl Command {
             | Self::Scale(_)
             | Self::RecordRouteStatuses(_)
             | Self::RecordAcme(_)
+            | Self::ChangeWorkloadCa(_)
             | Self::RecordShipping(_)
             | Self::RecordBackups(_)
             | Self::DeclareAllLost(_)

@@ -25,7 +25,8 @@
 //! | [`command`], `entry` | one file per command, grouped by topic |
 //! | [`codec`] | entries, snapshots, state hashes, recordings |
 //! | [`authz`], `audit`, `apply` | authorization, the audit log, deduplication of requests |
-//! | [`assignment`], [`endpoints`], [`policy`], [`report`], `invariant` | read-only views and checks |
+//! | [`assignment`], [`endpoints`], [`policy`], [`certificate_names`], [`report`] | views |
+//! | `invariant` | checks |
 //!
 //! Decisions that only the leader makes, such as offers, are in `kelson-scheduling`. Read
 //! `state.rs` first, then `apply.rs`.
@@ -34,6 +35,7 @@ mod apply;
 pub mod assignment;
 mod audit;
 pub mod authz;
+pub mod certificate_names;
 pub mod codec;
 pub mod command;
 mod context;

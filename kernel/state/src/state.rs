@@ -57,6 +57,7 @@ mod upgrade;
 mod virtual_ips;
 mod volume_holds;
 mod volumes;
+mod workload_ca;
 mod workload_records;
 mod workloads;
 mod write;
@@ -99,7 +100,7 @@ use crate::record::upgrade::Upgrade;
 use crate::record::{
     AcmeRecord, AddressPool, Agent, BackupRecord, BlobRecord, BlockLease, Client, ConfigRecord,
     Framework, Grant, GrantKey, Lockout, MemberRecord, NamespaceRecord, Probation, Provider, Seat,
-    ServiceRecord, Staged, TaskNetwork, TokenRecord, TrustedCas, UnknownTask, Volume,
+    ServiceRecord, Staged, TaskNetwork, TokenRecord, TrustedCas, UnknownTask, Volume, WorkloadCa,
 };
 use crate::tasks::{Shape, TaskRef, Tasks};
 
@@ -225,6 +226,9 @@ pub struct Records {
     /// ACME accounts by AgentPool, and certificates by Route.
     #[serde(skip)]
     pub acme: OrdMap<ObjectKey, Arc<AcmeRecord>>,
+    /// The CA of tasks; absent until one asks for a certificate.
+    #[serde(skip)]
+    pub workload_ca: Option<Arc<WorkloadCa>>,
     /// The alerts that are firing.
     #[serde(skip)]
     pub alerts: OrdMap<ObjectKey, Vec<kelson_model::alert::Alert>>,

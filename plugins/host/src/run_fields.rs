@@ -1,5 +1,5 @@
-//! Validates the template fields for containers, the process sandbox, artifacts, dependencies and
-//! init steps.
+//! Validates the template fields for containers, the process sandbox, artifacts, dependencies,
+//! certificates and init steps.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -35,6 +35,7 @@ pub(crate) fn check_task(template: &Value, problems: &mut Vec<Problem>) {
         ));
     }
     check_service_ports(template, problems);
+    check_certificate(template, problems);
     for (index, port) in list(template, "/ports") {
         if port.get("containerPort").is_some() && !has_private_network(template) {
             let message = "needs a container with a private network; for a fixed port on the node, set `port` instead";
@@ -61,6 +62,36 @@ pub(crate) fn check_task(template: &Value, problems: &mut Vec<Problem>) {
             }
         }
     }
+}
+
+fn check_certificate(template: &Value, problems: &mut Vec<Problem>) {
+    let at = "/run/certificate/path";
+    let Some(path) = text(template, at).filter(|it| !it.is_empty()) else {
+        return;
+    };
+    let (own, mut taken) = (parts(path), paths(template, "/volumes"));
+    let mut has_workdir = false;
+    for program in list(template, "/init").map(|(_, it)| it).chain([template]) {
+        for list in ["files", "artifacts", "mounts", "dependencies"] {
+            taken.extend(paths(program, &format!("/run/{list}")));
+        }
+        has_workdir |= text(program, "/run/workdir").is_some_and(|it| parts(it).starts_with(&own));
+    }
+    // An archive may be unpacked into the task's directory.
+    taken.retain(|it| !it.is_empty());
+    let overlaps = |other: &Vec<&str>| own.starts_with(other) || other.starts_with(&own);
+    let message = if let Some(message) = path_error(path, has_image(template)) {
+        message
+    } else if is_top(path) {
+        "must name a directory of its own, such as `tls`"
+    } else if taken.iter().any(overlaps) {
+        "overlaps a file, an artifact, a volume, a mount or a dependency: choose another path"
+    } else if has_workdir {
+        "is read-only, so it cannot contain `run.workdir`: choose another path"
+    } else {
+        return;
+    };
+    problems.push(problem(at, message));
 }
 
 fn has_private_network(template: &Value) -> bool {

@@ -472,6 +472,23 @@ mod tests {
     }
 
     #[test]
+    fn a_certificate_needs_a_directory_of_its_own() {
+        let with = |path: &str| {
+            let files = json!([{"path": "conf/app", "content": ""}]);
+            json!({"run": {"certificate": {"path": path}, "files": files, "workdir": "app"}})
+        };
+        for (path, word) in [
+            ("/tls", "relative"),
+            (".", "of its own"),
+            ("conf", "overlaps"),
+            ("app", "workdir"),
+        ] {
+            only(with(path), "/run/certificate/path", word);
+        }
+        assert_eq!(problems_of(with("conf/tls")), []);
+    }
+
+    #[test]
     fn port_names_and_numbers_are_unique() {
         only(
             json!({"ports": [{"name": "a"}, {"name": "a"}]}),

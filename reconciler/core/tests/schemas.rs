@@ -490,3 +490,32 @@ fn the_kernel_reads_all_that_the_published_template_has() {
         assert!(read.get(name).is_some(), "{name}");
     }
 }
+
+#[test]
+fn a_certificate_with_an_empty_path_is_the_same_as_none() {
+    let description = Description {
+        name: "service".to_owned(),
+        version: "1".to_owned(),
+        kinds: vec![KindDescription {
+            kind: "Service".to_owned(),
+            schema: json!({"$ref": "urn:kelson:template"}),
+            templates: vec![String::new()],
+            count: None,
+        }],
+        config_schema: None,
+    };
+    let (kinds, _) = Kinds::new([("service", &description)]);
+    let normal = |certificate: &str| {
+        let text = format!(
+            "apiVersion: kelson/v1\nkind: Service\nmetadata: {{name: a}}\nspec: {{run: {{command: a{certificate}}}}}\n"
+        );
+        let files = [("a.yaml", text.as_bytes())];
+        let loaded = load_with(&files, &kinds, &mut ParseCache::default());
+        first_of(&loaded).desired.spec.clone()
+    };
+    assert_eq!(
+        normal(", certificate: {path: '', signal: SIGHUP}"),
+        normal("")
+    );
+    assert_ne!(normal(", certificate: {path: tls}"), normal(""));
+}

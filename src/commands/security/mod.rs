@@ -7,3 +7,4 @@ pub(crate) mod contexts;
 pub(crate) mod login;
 pub(crate) mod secret;
 pub(crate) mod token;
+pub(crate) mod workload_ca;

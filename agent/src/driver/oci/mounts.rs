@@ -19,6 +19,7 @@ use kelson_shim::storage::{self, HostPath, Seed, Source, Storage, VolumeSetup};
 use super::bundle::{Bundles, account, write_readable};
 use super::config::bind;
 use super::host_access::is_unmapped;
+use crate::certificates::CertificateFiles;
 use crate::driver::user::User;
 use crate::fetch::Fetched;
 
@@ -112,6 +113,7 @@ impl MountPlanner<'_> {
         }
         self.add_downloads(fetched, &mut binds)?;
         self.add_files(fetched, &mut binds)?;
+        self.add_certificate(&mut binds)?;
         self.add_image_volumes(&mut binds)?;
         if binds
             .mounts
@@ -454,6 +456,23 @@ impl MountPlanner<'_> {
                 .extend(mode.map(|it| (source.clone(), it)));
             binds.give(source, self.owner_of(file)?.or(mode.and(self.owner())));
         }
+        Ok(())
+    }
+
+    fn add_certificate(&self, binds: &mut Binds) -> Result<(), String> {
+        let (order, main) = (self.task.order, self.main_user);
+        let Some(wanted) = order.template.run.certificate() else {
+            return Ok(());
+        };
+        // An image that starts as root may switch users, and a rootless agent cannot set an owner.
+        let has_owner = main.uid != 0 && self.task.runtime.rootless.is_none();
+        let (owner, mode) = match has_owner {
+            true => (Some((main.uid, main.gid)), 0o600),
+            false => (None, 0o444),
+        };
+        let source = CertificateFiles::share(&self.task.launcher.layout, order.task, owner, mode)?;
+        let destination = self.workdir.join(&wanted.path);
+        binds.mounts.push(bind(&source, &destination, true));
         Ok(())
     }
 

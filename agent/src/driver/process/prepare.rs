@@ -5,21 +5,23 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use kelson_agent_core::StepPlan;
+use kelson_agent_core::{StepPlan, TaskOrder};
 use kelson_images::Install;
 use kelson_model::capability::Capability;
 use kelson_model::id::TaskId;
 use kelson_shim::files::{create_file, create_link};
-use kelson_shim::sandbox::Sandbox;
+use kelson_shim::sandbox::{HostMount, Sandbox};
 use kelson_shim::spec::Program;
 use rustix::process::geteuid;
 
 use super::sandbox;
+use crate::certificates::CertificateFiles;
 use crate::driver::cluster_dns::ClusterDns;
 use crate::driver::oci::Networks;
 use crate::driver::{Driver, Preparation, Prepared, Repair};
 use crate::fetch::Fetched;
 use crate::isolation::BindMount;
+use crate::layout::Layout;
 use crate::record::SpecRecord;
 
 /// The process driver.
@@ -70,7 +72,9 @@ impl Driver for Process {
         for path in plan.volumes.iter().map(|it| &it.path).chain(directories) {
             check_inside(&work, path)?;
         }
-        let mut sandboxes = sandbox::plan(launcher, order, plan, fetched)?.into_iter();
+        let mut sandboxes = sandbox::plan(launcher, order, plan, fetched)?;
+        link_certificate(&launcher.layout, order, &mut sandboxes)?;
+        let mut sandboxes = sandboxes.into_iter();
         // A sandbox gets links to its volumes. A bind mount is made as root for each program and
         // check, at a path that the task could have redirected in the meantime.
         let binds = launcher.isolation.can_bind && sandboxes.len() == 0;
@@ -131,6 +135,36 @@ fn program(step: &StepPlan, fetched: &Fetched, sandbox: Option<Sandbox>) -> Prog
         rlimits: step.run.rlimits.clone(),
         ..Program::default()
     }
+}
+
+/// Links `run.certificate.path` to the files. A sandbox cannot reach them without a mount.
+fn link_certificate(
+    layout: &Layout,
+    order: &TaskOrder,
+    sandboxes: &mut [Sandbox],
+) -> Result<(), String> {
+    let Some(wanted) = order.template.run.certificate() else {
+        return Ok(());
+    };
+    let main = sandboxes.last().filter(|it| !it.is_rootless);
+    let source =
+        CertificateFiles::share(layout, order.task, main.map(|it| (it.uid, it.gid)), 0o600)?;
+    let target = match sandboxes.is_empty() {
+        true => source.clone(),
+        false => layout.task(order.task).join("certificate-files"),
+    };
+    for sandbox in sandboxes {
+        sandbox.mounts.push(HostMount {
+            source: source.clone(),
+            target: target.clone(),
+            is_read_only: true,
+            account: None,
+        });
+    }
+    let parts = wanted.path.split('/').filter(|it| !matches!(*it, "" | "."));
+    let path = Vec::from_iter(parts).join("/");
+    create_link(&layout.work(order.task), &path, &target.to_string_lossy())
+        .map_err(|error| format!("the certificate's directory \"{path}\": {error}"))
 }
 
 fn install_artifacts(work: &Path, step: &Fetched) -> Result<(), String> {

@@ -10,3 +10,4 @@ pub mod principal;
 pub mod secret;
 pub mod task_security;
 pub mod token;
+pub mod workload_ca;

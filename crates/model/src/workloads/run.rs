@@ -7,7 +7,7 @@ use std::str::FromStr;
 use serde::de::value::MapAccessDeserializer;
 use serde::{Deserialize, Serialize};
 
-use super::run_options::{HostDevice, HostEntry, LinuxCapabilities, TaskHook};
+use super::run_options::{HostDevice, HostEntry, LinuxCapabilities, TaskCertificate, TaskHook};
 use super::storage::Mount;
 use crate::id::Digest;
 use crate::interpolation::names;
@@ -114,9 +114,17 @@ pub struct Run {
     /// A supplementary group that gets the program's writable volumes and its files.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub fs_group: Option<u32>,
+    /// A certificate for the task's names. Read it with [`Self::certificate`].
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub certificate: Option<TaskCertificate>,
 }
 
 impl Run {
+    /// The certificate that it asks for. An empty path asks for none.
+    pub fn certificate(&self) -> Option<&TaskCertificate> {
+        self.certificate.as_ref().filter(|it| !it.path.is_empty())
+    }
+
     /// Whether a string expands a variable that is a secret or is composed with one.
     pub fn expands_secret(&self, text: &str) -> bool {
         let is_secret = |name: &str| matches!(self.env.get(name), Some(Variable::Secret(_)));

@@ -1,4 +1,5 @@
-//! The structured options of a program: Linux capabilities, devices, host entries and hooks.
+//! The structured options of a program: Linux capabilities, devices, host entries, hooks and
+//! certificates.
 
 use serde::{Deserialize, Serialize};
 
@@ -80,4 +81,15 @@ pub struct TaskHook {
     /// A delay.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub sleep: Option<Millis>,
+}
+
+/// A certificate from the workload CA, which the agent renews in place.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct TaskCertificate {
+    /// The directory of its files.
+    pub path: String,
+    /// The name of a signal that the program gets after they were replaced.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub signal: Option<String>,
 }

@@ -21,7 +21,7 @@ pub use super::run::{
     Artifact, Dependency, DependencyClient, DnsMode, File, InitStep, NetworkMode, Run,
     SandboxLevel, Variable,
 };
-pub use super::run_options::{HostDevice, HostEntry, LinuxCapabilities, TaskHook};
+pub use super::run_options::{HostDevice, HostEntry, LinuxCapabilities, TaskCertificate, TaskHook};
 pub use super::storage::{Mount, Tmpfs, VolumeSpec, parse_mode};
 
 /// Everything that an agent needs to run one task.

@@ -2,6 +2,7 @@
 
 pub(crate) mod agent_service;
 pub(crate) mod attach;
+pub(crate) mod certificate_service;
 pub(crate) mod config_service;
 pub(crate) mod multiplexing;
 pub(crate) mod status_updates;

@@ -168,6 +168,12 @@ const ROUTES: &[Route] = &[
         write_roles: ADMIN,
         scope: Scope::Unscoped,
     },
+    Route {
+        path: "/v1/workload-ca",
+        roles: READER,
+        write_roles: ADMIN,
+        scope: Scope::Unscoped,
+    },
     route("/v1/secrets/ring", MEMBER, Scope::Cluster),
     // The handler checks the secret's namespace.
     route("/v1/secrets/show", ADMIN, Scope::Unscoped),
@@ -207,6 +213,8 @@ const ROUTES: &[Route] = &[
     route("/kelson.v1.Discovery/ForwardLoad", MEMBER, Scope::Cluster),
     route("/kelson.v1.Configuration/Poll", AGENT, Scope::Unscoped),
     route("/kelson.v1.Secrets/Get", AGENT, Scope::Unscoped),
+    route("/kelson.v1.Certificates/Issue", AGENT, Scope::Unscoped),
+    route("/kelson.v1.Certificates/Poll", AGENT, Scope::Unscoped),
     // The Raft layer rejects removed members itself.
     route("/kelson.v1.Members/Append", MEMBER, Scope::Unscoped),
     route("/kelson.v1.Members/Beat", MEMBER, Scope::Unscoped),

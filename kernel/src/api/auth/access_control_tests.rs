@@ -127,6 +127,8 @@ fn nodes_can_call_node_routes_but_not_user_routes() {
         "/kelson.v1.Discovery/AwaitRemoval",
         "/kelson.v1.Configuration/Poll",
         "/kelson.v1.Secrets/Get",
+        "/kelson.v1.Certificates/Issue",
+        "/kelson.v1.Certificates/Poll",
     ];
     assert_eq!(open, own);
 }

@@ -32,5 +32,6 @@ pub(crate) mod transfers;
 pub(crate) mod upgrade;
 pub(crate) mod usage;
 pub(crate) mod why;
+pub(crate) mod workload_ca;
 pub(super) mod workload_record;
 pub(crate) mod writes;

@@ -29,6 +29,7 @@ use crate::api::read_consistency;
 use crate::api::read_consistency::ReadConsistency;
 use crate::handle::kernel::Kernel;
 use crate::replication::secret_keys::replicated_keys;
+use crate::replication::workload_ca::reseal;
 use kelson_kernel_runtime::blocking::blocking;
 
 /// The gRPC service from which agents fetch secrets.
@@ -153,6 +154,7 @@ pub(crate) async fn change(
         KeysChange::Drop { key, anyway } => {
             ensure_key_droppable(&kernel, &key, anyway).await?;
             super::config::reencrypt(&kernel, &who, &principal, &key).await?;
+            reseal(&kernel).await.map_err(HttpError::unavailable)?;
             authorize_and_audit(&kernel, &who, principal, RecordAudit::DropKey(key.clone()))
                 .await?;
             kernel.change_keys(move |ring| ring.drop_key(&key)).await

@@ -146,6 +146,7 @@ commands! {
     141 RecordShipping "recordShipping" &[4];
     150 SetVirtualIpRange "setVirtualIpRange" &[3];
     160 Scale "scale" &[4];
+    170 ChangeWorkloadCa "changeWorkloadCa" &[4];
     #[cfg(feature = "next")]
     1000 Note "note" &[5];
 }

@@ -259,7 +259,12 @@ fn diff_records(before: &Records, after: &Records, visit: &mut Visitor<'_>) {
         task_network,
         block_leases,
         task_addresses,
+        workload_ca,
     } = after;
+    if before.workload_ca != *workload_ca {
+        let (old, new) = (before.workload_ca.as_ref(), workload_ca.as_ref());
+        diff_row(Table::WorkloadCa, &"workload CA", old, new, visit);
+    }
     if before.task_network != *task_network {
         let (old, new) = (before.task_network.as_ref(), task_network.as_ref());
         diff_row(Table::TaskNetwork, &"task network", old, new, visit);

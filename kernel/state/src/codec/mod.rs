@@ -54,6 +54,7 @@ mod turn;
 mod upgrade;
 mod version;
 mod volume;
+mod workload_ca;
 mod workload_record;
 mod writer;
 

@@ -181,6 +181,8 @@ tables! {
     93 EventLogs "event logs" &[4];
     /// The binaries of members and agents.
     95 Upgrade "upgrade" &[2];
+    /// The CA of tasks.
+    96 WorkloadCa "workload CA" &[4];
 }
 
 impl Table {
@@ -332,6 +334,7 @@ impl Table {
                 row.put(to);
             }),
             Self::AddressPool => each(state, &state.address_pool, |row, to| row.put(to)),
+            Self::WorkloadCa => each(state, &state.workload_ca, |row, to| row.put(to)),
             Self::TaskNetwork => each(state, &state.task_network, |row, to| row.put(to)),
             Self::BlockLeases => each(state, &state.block_leases, |(agent, row), to| {
                 agent.put(to);
@@ -532,6 +535,7 @@ impl Table {
             Self::Acme => take_into(&mut records.acme, from)?,
             Self::Services => take_into(&mut records.services, from)?,
             Self::AddressPool => records.address_pool.replace(Form::take(from)?).is_none(),
+            Self::WorkloadCa => records.workload_ca.replace(Form::take(from)?).is_none(),
             Self::TaskNetwork => records.task_network.replace(Form::take(from)?).is_none(),
             Self::BlockLeases => take_into(&mut records.block_leases, from)?,
             Self::TaskAddresses => take_into(&mut records.task_addresses, from)?,

@@ -11,31 +11,6 @@ use super::writer::Writer;
 use crate::command::AdvanceVolumes;
 use crate::record::{Transfer, TransferPart, TransferSource};
 
-/// Declares the encoding of an enum with tuple variants: a tag, and then the fields.
-macro_rules! variants {
-    ($type:ident, $what:literal { $($tag:literal = $variant:ident($($field:ident),*)),* $(,)? }) => {
-        impl Form for $type {
-            fn put(&self, to: &mut Writer) {
-                match self {
-                    $(Self::$variant($($field),*) => {
-                        to.number($tag);
-                        $($field.put(to);)*
-                    })*
-                }
-            }
-            fn take(from: &mut Reader<'_>) -> Result<Self, CodecError> {
-                match from.number()? {
-                    $($tag => {
-                        $(let $field = Form::take(from)?;)*
-                        Ok(Self::$variant($($field),*))
-                    })*
-                    number => Err(CodecError::Unknown { what: $what, number }),
-                }
-            }
-        }
-    };
-}
-
 numbers!(TransferPhase, "phase of a transfer" {
     0 = Copying, 1 = Switching, 2 = Complete, 3 = Failed,
 });

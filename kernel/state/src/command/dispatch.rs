@@ -7,8 +7,8 @@ use serde::Deserialize;
 
 use super::*;
 use crate::command::access::{
-    acknowledge_ca_rotation, create_token, grant_role, lock_out, revoke_role, revoke_token,
-    rotate_ca, set_provider, unlock, use_token,
+    acknowledge_ca_rotation, change_workload_ca, create_token, grant_role, lock_out, revoke_role,
+    revoke_token, rotate_ca, set_provider, unlock, use_token,
 };
 use crate::command::agents::{
     agent_state, batch, cordon_agent, declare_gone, drain_agent, node_health, process_deadlines,
@@ -276,6 +276,9 @@ pub enum Command {
     /// Sets the counts of autoscaled workloads.
     #[serde(skip)]
     Scale(Scale),
+    /// Creates or rotates the workload CA.
+    #[serde(skip)]
+    ChangeWorkloadCa(Box<ChangeWorkloadCa>),
     /// Records a note, to test upgrades.
     #[cfg(feature = "next")]
     #[serde(skip)]
@@ -413,6 +416,9 @@ impl Command {
             Self::SetConfig(command) => config::set(state, context, command),
             Self::RecordShipping(command) => Ok(config::record_shipping(state, context, command)),
             Self::RecordAcme(command) => Ok(record_acme::apply(state, context, command)),
+            Self::ChangeWorkloadCa(command) => {
+                Ok(change_workload_ca::apply(state, context, command))
+            }
             Self::Scale(command) => Ok(scale::apply(state, context, command)),
             Self::RecordAlerts(command) => Ok(record_alerts::apply(state, context, command)),
             Self::RecordNotified(command) => Ok(record_notified::apply(state, context, command)),

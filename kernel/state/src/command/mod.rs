@@ -12,6 +12,7 @@ mod storage;
 mod tasks;
 
 pub use self::access::acknowledge_ca_rotation::AcknowledgeCaRotation;
+pub use self::access::change_workload_ca::ChangeWorkloadCa;
 pub use self::access::create_token::CreateToken;
 pub use self::access::grant_role::GrantRole;
 pub use self::access::lock_out::LockOut;

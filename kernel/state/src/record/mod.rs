@@ -16,6 +16,7 @@ mod task_network;
 mod transfer;
 pub mod upgrade;
 mod workload;
+mod workload_ca;
 
 pub use self::access::{
     AuditRecord, Grant, GrantKey, JoinedNode, KeySource, LOCKOUT_DURATION, Lockout, MAX_GRANTS,
@@ -40,3 +41,4 @@ pub use self::task::{
 pub use self::task_network::{BlockLease, TaskNetwork};
 pub use self::transfer::{SlotKey, Transfer, TransferPart, TransferSource};
 pub use self::workload::{EventClass, EventLogId, WorkloadRecord};
+pub use self::workload_ca::{SealedCa, WorkloadCa};

@@ -1576,6 +1576,24 @@ export interface paths {
         patch?: never;
         trace?: never;
     };
+    "/v1/workload-ca": {
+        parameters: {
+            query?: never;
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        /** List the workload CAs */
+        get: operations["get_workload_ca"];
+        put?: never;
+        /** Rotate the workload CA */
+        post: operations["post_workload_ca"];
+        delete?: never;
+        options?: never;
+        head?: never;
+        patch?: never;
+        trace?: never;
+    };
 }
 export type webhooks = Record<string, never>;
 export interface components {
@@ -4068,6 +4086,27 @@ export interface components {
             lines: components["schemas"]["Explanation"][];
             object: components["schemas"]["ObjectKey"];
             scaleInputs?: components["schemas"]["ScaleInput"][];
+        };
+        WorkloadCaReport: {
+            apiVersion: string;
+            awaited: string[];
+            /** Format: uint64 */
+            awaitedCount: number;
+            items: components["schemas"]["WorkloadCaView"][];
+            kind: string;
+        };
+        /** @enum {string} */
+        WorkloadCaRole: "issuing" | "next" | "previous";
+        WorkloadCaRotation: {
+            /** Format: uint64 */
+            overlapMs: number;
+            principal: components["schemas"]["PrincipalInput"];
+        };
+        WorkloadCaView: {
+            certificate: string;
+            expiresAt: components["schemas"]["WallTime"];
+            fingerprint: components["schemas"]["Digest"];
+            role: components["schemas"]["WorkloadCaRole"];
         };
         WorkloadLoss: {
             down: boolean;
@@ -7536,6 +7575,68 @@ export interface operations {
                 };
                 content: {
                     "application/json": components["schemas"]["WhyReport"];
+                };
+            };
+            /** @description Error */
+            default: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["ErrorReport"];
+                };
+            };
+        };
+    };
+    get_workload_ca: {
+        parameters: {
+            query?: never;
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        requestBody?: never;
+        responses: {
+            /** @description Success */
+            200: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["WorkloadCaReport"];
+                };
+            };
+            /** @description Error */
+            default: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["ErrorReport"];
+                };
+            };
+        };
+    };
+    post_workload_ca: {
+        parameters: {
+            query?: never;
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        requestBody: {
+            content: {
+                "application/json": components["schemas"]["WorkloadCaRotation"];
+            };
+        };
+        responses: {
+            /** @description Success */
+            200: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["WorkloadCaReport"];
                 };
             };
             /** @description Error */

@@ -4,3 +4,4 @@ mod audit;
 mod authorities;
 mod authorization;
 mod tokens;
+pub(crate) mod workload_ca;

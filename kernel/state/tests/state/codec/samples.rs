@@ -476,6 +476,7 @@ pub(crate) fn commands() -> Vec<Command> {
         crate::tasks::exec(),
         Command::FinishRestore(kelson_model::request::FinishRestore { object: None }),
         Command::SetVirtualIpRange(Default::default()),
+        crate::authz::workload_ca::rotate("new"),
     ]
     .into_iter()
     .chain(super::sources::commands())
@@ -695,5 +696,7 @@ pub(crate) fn state() -> State {
     world.done(raise(4));
     crate::task_network::put_rows(&mut world);
     crate::storage::samples::put_rows(&mut world);
+    world.done(crate::authz::workload_ca::rotate("old"));
+    world.done(crate::authz::workload_ca::rotate("new"));
     crate::cluster::upgrades::put_row(world).state
 }

@@ -29,6 +29,10 @@ const MAX_DEPTH: usize = 64;
 /// Maximum number of defaults per document, because a schema may come from an untrusted component.
 const MAX_DEFAULTS: usize = 10_000;
 
+/// A mapping whose schema has this keyword is removed if the field that it names is an empty
+/// string. An option of a package can then turn off a feature that older agents lack.
+const ABSENT_IF_EMPTY: &str = "x-kelson-absent-if-empty";
+
 /// A quantity that a schema names by its format.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Quantity {
@@ -422,6 +426,11 @@ impl<'a> DefaultFiller<'a> {
         for schema in facets {
             let properties = schema.get("properties").and_then(Value::as_object);
             for (name, below) in properties.into_iter().flatten() {
+                let switch = below.get(ABSENT_IF_EMPTY).and_then(Value::as_str);
+                let switch = switch.and_then(|it| map.get(name)?.get(it)?.as_str());
+                if switch.is_some_and(str::is_empty) {
+                    map.remove(name);
+                }
                 if map.contains_key(name) || self.remaining == 0 {
                     continue;
                 }
