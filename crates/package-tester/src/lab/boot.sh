@@ -8,6 +8,7 @@ mkdir /run/proc /run/disk
 mount -t proc none /run/proc
 cat /proc/sys/kernel/random/uuid >/run/boot_id
 mount --bind /run/boot_id /proc/sys/kernel/random/boot_id
+mount -t tmpfs none /dev/shm
 mount -t tmpfs none /dev/net
 mknod -m 666 /dev/net/tun c 10 200
 # The package creates an account for the agent.

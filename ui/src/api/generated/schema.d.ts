@@ -2910,6 +2910,13 @@ export interface components {
             label: string;
             value: string;
         };
+        PackageEpisode: {
+            /** Format: uint64 */
+            longestPauseMs: number | null;
+            /** Format: uint64 */
+            lostWrites: number;
+            name: string;
+        };
         PackageInstance: {
             connect: components["schemas"]["PackageConnection"][];
             name: string;
@@ -2938,8 +2945,10 @@ export interface components {
         PackageView: {
             dependencies: string[];
             description: string;
+            episodes: components["schemas"]["PackageEpisode"][];
             homepage: string | null;
             keywords: string[];
+            level: string | null;
             license: string | null;
             name: string;
             options: components["schemas"]["PackageOption"][];
