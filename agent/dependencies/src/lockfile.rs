@@ -12,12 +12,18 @@ pub const MAX_LOCKFILE_BYTES: usize = 4 << 20;
 const MAX_PACKAGES: usize = 2000;
 const MAX_FIELD_BYTES: usize = 200;
 
+/// The comment with which a pip lockfile selects the Python of a conda dependency. It is not the
+/// default, because an environment can contain a Python that the program does not use.
+const CONDA_PYTHON: &str = "# python: conda";
+
 /// A valid lockfile. It prints without comments, in a canonical spelling.
 #[derive(Debug, Clone)]
 pub struct Lockfile {
     pub(crate) packages: Packages,
     /// The conda environment with the Python or Java that runs these packages.
     pub(crate) runtime: Option<Box<Self>>,
+    /// Whether it is meant for such an environment, if the program has one.
+    follows_conda: bool,
 }
 
 #[derive(Debug, Clone)]
@@ -55,27 +61,36 @@ impl Lockfile {
             let message = format!("a lockfile has at most {MAX_LOCKFILE_BYTES} bytes");
             return Err(Error::Invalid(message));
         }
-        Ok(Self::of(match client {
+        let packages = match client {
             Client::Maven => Packages::Maven(entries(text)?),
             Client::Pip => Packages::Pip(entries(text)?),
             Client::Conda => Packages::Conda(entries(text)?),
             Client::Debian => Packages::Debian(entries(text)?),
-        }))
+        };
+        Ok(Self {
+            follows_conda: client != Client::Pip
+                || text.lines().any(|it| it.trim() == CONDA_PYTHON),
+            ..Self::of(packages)
+        })
     }
 
     pub(crate) fn of(packages: Packages) -> Self {
         Self {
             packages,
             runtime: None,
+            follows_conda: false,
         }
     }
 
     /// Pairs the pip and Maven lockfiles of one program with its first conda lockfile that contains
-    /// Python or Java. pip then installs for that Python.
+    /// Python or Java. pip then installs for that Python, if its lockfile asks for that.
     pub fn link(all: &mut [Self]) {
         for (client, package) in [(Client::Pip, "python"), (Client::Maven, "openjdk")] {
             let runtime = all.iter().find(|it| it.has_conda_package(package)).cloned();
-            for lockfile in all.iter_mut().filter(|it| it.client() == client) {
+            for lockfile in all
+                .iter_mut()
+                .filter(|it| it.client() == client && it.follows_conda)
+            {
                 lockfile.runtime = runtime.clone().map(Box::new);
             }
         }

@@ -265,7 +265,9 @@ fn run(
     let configured = std::env::var_os("MAVEN_OPTS");
     let mut flags = configured.unwrap_or_else(|| "-XX:TieredStopAtLevel=1 -XX:+UseSerialGC".into());
     if let Some(java) = host.cached_java() {
-        command.env("JAVA_HOME", java.join("lib/jvm"));
+        // Older builds have their home at the environment's root.
+        let home = Some(java.join("lib/jvm")).filter(|it| it.join("bin/java").exists());
+        command.env("JAVA_HOME", home.as_deref().unwrap_or(java));
         let has_own = flags.to_string_lossy().contains("javax.net.ssl.trustStore");
         if !has_own && trust_store::write(&workspace.path("trusted.jks"))? {
             flags

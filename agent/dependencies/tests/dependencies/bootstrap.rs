@@ -47,7 +47,7 @@ fn conda(name: &str) -> Lockfile {
 }
 
 fn pip() -> Lockfile {
-    Lockfile::parse(Client::Pip, SIX).unwrap()
+    Lockfile::parse(Client::Pip, &format!("# python: conda\n{SIX}")).unwrap()
 }
 
 #[test]
@@ -128,6 +128,15 @@ fn a_task_needs_a_fetched_runtime_only_if_it_brings_none() {
         assert_eq!(host.missing_runtime(&all[0]).is_some(), is_missing);
         assert!(host.missing_runtime(&all[1]).is_none());
     }
+}
+
+#[test]
+fn pip_ignores_the_python_of_a_conda_dependency_unless_its_lockfile_selects_it() {
+    let empty = tempfile::tempdir().unwrap();
+    let mut all = [Lockfile::parse(Client::Pip, SIX).unwrap(), conda("python")];
+    Lockfile::link(&mut all);
+    let host = fetching_host(empty.path(), None);
+    assert!(host.missing_runtime(&all[0]).is_some());
 }
 
 fn imports_six(python: &Path, packages: &Path) -> bool {
