@@ -91,7 +91,9 @@ fn add_service(
                 namespace,
                 name: host.name.clone(),
             });
-            services.extend(nested.filter(is_free));
+            // So can a host of its namesake there.
+            let has_no_namesake = |it: &ScopedName| state.service(&it.sibling(&own.name)).is_none();
+            services.extend(nested.filter(is_free).filter(has_no_namesake));
         }
         services.extend(Some(host).filter(is_free));
     }

@@ -172,4 +172,14 @@ fn a_container_has_its_host_name_and_its_kubernetes_names() {
     ] {
         assert!(hosts.contains(name), "{name} is not in {hosts:?}");
     }
+    // This name is that of a host of the second workload too.
+    let nested = service_in("shop/peers", "db");
+    start(
+        &mut world,
+        agent,
+        &nested,
+        json!({"ports": [{"name": "sql"}]}),
+    );
+    let hosts = names_of(&world.state, None, task).unwrap().hosts;
+    assert!(!hosts.contains("db-0.peers.shop"), "{hosts:?}");
 }
