@@ -18,6 +18,9 @@ use crate::package::{DEV, Package};
 const KIND: &str = "PackageTest";
 /// Each agent takes a share of the test cluster's ports.
 const MAX_AGENTS: u16 = 9;
+/// With wider bounds, a drill would show nothing.
+const MAX_PAUSE: Millis = Millis(120_000);
+const MAX_LOSS_WINDOW: Millis = Millis(15_000);
 const NEWEST_FORMAT: u16 = 2;
 /// The node on which a drill runs its clients.
 pub const CLIENT_NODE: &str = "client";
@@ -240,6 +243,15 @@ impl PackageTest {
         }
         if self.from.is_some() {
             wrong("/spec/from", "move this field to a test without `drill`");
+        }
+        for (field, value, most) in [
+            ("maxPause", drill.max_pause, MAX_PAUSE),
+            ("lossWindow", drill.loss_window, MAX_LOSS_WINDOW),
+        ] {
+            if value > most {
+                let message = format!("`{field}` is at most {most}");
+                wrong(&format!("/spec/drill/{field}"), &message);
+            }
         }
         if drill.roles.is_empty() {
             wrong("/spec/drill/roles", "name at least one replica");

@@ -78,6 +78,11 @@ fn each_mistake_in_a_drill_gives_one_error_at_its_place() {
             "[{workload: \"Job",
             "10: there is no workload",
         ),
+        (
+            "maxPause: 30s",
+            "maxPause: 1h",
+            "11: `maxPause` is at most 2m",
+        ),
         ("port: http", "port: prom", "has no port \"prom\""),
         (
             "instances: 3",

@@ -47,8 +47,8 @@ pub fn cache_directory() -> Result<PathBuf> {
     Ok(path)
 }
 
-/// Installs the dependencies of one task into that cache, as a host's agent would, and returns their
-/// directories. They are kept while `holder` exists. Blocks.
+/// Installs the dependencies of one task into that cache, as a host's agent would, and returns
+/// their directories. They are kept while `holder` exists. Blocks.
 ///
 /// # Errors
 /// An installation fails, times out or is cancelled.

@@ -125,14 +125,16 @@ pub(super) async fn run(arguments: &Test, context: &Context) -> Result<Exit> {
     let passed = outcomes.iter().all(|it| it.passed);
     let level = Level::of(&tests).filter(|_| passed && arguments.episodes.is_empty());
     let episodes = Vec::from_iter(outcomes.iter().flat_map(|it| it.episodes.clone()));
-    if let (Some(path), Some(level)) = (record, level) {
+    if let (Some(path), Some(level)) = (&record, level) {
         let results = TestResults {
             level,
             digest: package.digest(),
             episodes: episodes.clone(),
         };
-        std::fs::write(&path, serde_json::to_string_pretty(&results)? + "\n")
+        std::fs::write(path, serde_json::to_string_pretty(&results)? + "\n")
             .with_context(|| format!("cannot write {}", path.display()))?;
+    } else if let Some(path) = record.filter(|it| it.exists()) {
+        std::fs::remove_file(&path).with_context(|| format!("cannot delete {}", path.display()))?;
     }
     let answer = json!({
         "apiVersion": API_VERSION, "kind": "PackageTestReport", "package": package.name,

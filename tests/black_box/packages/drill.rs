@@ -98,6 +98,7 @@ fn slow_package_drill_fails_a_server_that_pauses_or_loses_writes() {
         2,
         "no selected test plays",
     );
+    it.repo.write("queue/tests/results.json", "{}").unwrap();
     for (flag, verdict) in [
         ("--episode=node-loss", "no write was acknowledged for 8s"),
         ("--episode=setting", "acknowledged writes are lost"),

@@ -5,10 +5,12 @@
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result};
+use kelson_model::code::Code;
 use kelson_model::view::{List, VolumeView};
 use tokio::time::sleep;
 
 use super::player::{Player, within};
+use crate::cluster::POLL_INTERVAL;
 use crate::lab::{partition, pass_packets, power_off};
 
 /// Long enough for an agent's lease to expire, and for the kernel to act on that.
@@ -60,8 +62,20 @@ impl Player<'_> {
         let is_lost = |it: &VolumeView| it.agent_name.as_ref().is_some_and(|it| names.contains(it));
         volumes.items.retain(|it| is_lost(it) && is_deleted(it));
         self.lab.add_nodes(cluster, names.len()).await?;
+        // The kernel refuses while an agent's lease lasts, or a fenced task may still run.
+        let is_early = |error: &anyhow::Error| {
+            let codes = [Code::AgentReachable, Code::FenceOpen];
+            codes
+                .iter()
+                .any(|it| error.to_string().contains(&it.to_string()))
+        };
         for name in names {
-            cluster.kelson(&["agents", "gone", name, "--yes"]).await?;
+            loop {
+                match cluster.kelson(&["agents", "gone", name, "--yes"]).await {
+                    Err(error) if is_early(&error) => sleep(POLL_INTERVAL * 5).await,
+                    outcome => break outcome.map(drop)?,
+                }
+            }
         }
         for volume in &volumes.items {
             let delete = ["volumes", "delete", &volume.id, "--yes"];

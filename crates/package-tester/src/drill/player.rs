@@ -62,6 +62,8 @@ impl<'a> Player<'a> {
         })
         .await
         .context("drill-write")?;
+        // Otherwise the window of the first fault could excuse the loss of everything.
+        sleep(Duration::from_millis(self.drill.loss_window.0)).await;
         let mut results = Vec::new();
         for episode in episodes {
             report(&format!("{}: {}", self.run.test.name, episode.word()));
