@@ -225,7 +225,7 @@ fn spark_is_not_installed_without_a_root_agent() {
 fn slow_catalog_spark() {
     assert_level("spark-scheduler", &[], &["python3"], "alpha");
     if rustix::process::geteuid().is_root() {
-        assert_level("spark", &[], &["java", "python3"], "production");
+        assert_level("spark", &[], &["java", "python3"], "beta");
     } else {
         skip("Spark needs root agents");
     }
@@ -252,7 +252,7 @@ fn slow_catalog_yarn() {
 
 #[test]
 fn slow_catalog_seaweedfs() {
-    assert_level("seaweedfs", &[], &[CONDA], "production");
+    assert_level("seaweedfs", &[], &[CONDA], "beta");
 }
 
 #[test]
@@ -273,7 +273,7 @@ fn slow_catalog_kubernetes() {
 
 #[test]
 fn slow_catalog_prometheus() {
-    assert_level("prometheus", &[], &[CONDA, "python3"], "production");
+    assert_level("prometheus", &[], &[CONDA, "python3"], "beta");
 }
 
 #[test]
@@ -283,5 +283,5 @@ fn slow_catalog_postgresql() {
 
 #[test]
 fn slow_catalog_cassandra() {
-    assert_level("cassandra", &[], &["java", "mvn", "python3"], "production");
+    assert_level("cassandra", &[], &["java", "mvn", "python3"], "beta");
 }

@@ -2,6 +2,7 @@ apiVersion: kelson/v1
 kind: PackageTest
 metadata: {name: operations}
 spec:
+  format: 2
   profile: dev
   set: {nodes: 3}
   client: client.yaml

@@ -2,6 +2,7 @@ apiVersion: kelson/v1
 kind: PackageTest
 metadata: {name: failover}
 spec:
+  format: 2
   namespace: shop/eu
   set: {replicas: 1, nodes: 0, nodeMemory: 1Gi}
   client: client.yaml

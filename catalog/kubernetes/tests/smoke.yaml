@@ -2,6 +2,7 @@ apiVersion: kelson/v1
 kind: PackageTest
 metadata: {name: smoke}
 spec:
+  format: 2
   set: {nodes: 0}
   client: client.yaml
   timeout: 20m

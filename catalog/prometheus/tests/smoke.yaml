@@ -2,6 +2,7 @@ apiVersion: kelson/v1
 kind: PackageTest
 metadata: {name: smoke}
 spec:
+  format: 2
   set: {members: "${KELSON_ADDR}", interval: 1s}
   client: client.yaml
   steps:
