@@ -2,7 +2,7 @@ apiVersion: kelson/v1
 kind: Package
 metadata: {name: postgresql}
 spec:
-  version: 2.0.0
+  version: 2.0.1
   description: A relational database with Patroni failover, TLS, backups and point-in-time recovery.
   homepage: https://www.postgresql.org
   license: PostgreSQL

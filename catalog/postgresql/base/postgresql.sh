@@ -152,7 +152,9 @@ create() {
 copy_primary() {
     echo "copying the primary's data"
     rm -rf data/epoch data/new
-    pg_basebackup --pgdata=data/new --checkpoint=fast
+    # With a slot it reports a flush position, and so acknowledges commits while Patroni, for lack of
+    # standbys, has set synchronous_standby_names to *. wal_keep_size covers the lag of its stream.
+    pg_basebackup --pgdata=data/new --checkpoint=fast --no-slot
     touch data/new/standby.signal
     switch_to data/new
 }

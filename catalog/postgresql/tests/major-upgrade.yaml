@@ -2,6 +2,7 @@ apiVersion: kelson/v1
 kind: PackageTest
 metadata: {name: major-upgrade}
 spec:
+  format: 2
   profile: production
   agents: 3
   timeout: 10m

@@ -2,6 +2,7 @@ apiVersion: kelson/v1
 kind: PackageTest
 metadata: {name: smoke}
 spec:
+  format: 2
   profile: dev
   set: {version: "17.10"}
   client: client.yaml
