@@ -2,8 +2,8 @@ apiVersion: kelson/v1
 kind: Package
 metadata: {name: etcd}
 spec:
-  version: 1.1.0
-  description: A strongly consistent key-value store, with mutual TLS.
+  version: 2.0.0
+  description: A strongly consistent key-value store, with mutual TLS, backup and restore.
   homepage: https://etcd.io
   license: Apache-2.0
   keywords: [database, coordination, raft, kubernetes]
@@ -11,15 +11,24 @@ spec:
     - before: 1.1.0
       keep: [version]
       note: etcd 3.4 is no longer supported. Upgrade with --set version=3.5.37, and then with --set version=3.6.18.
+    - before: 2.0.0
+      set: {peerCertificates: ""}
+      note: The members keep their certificates from the generated CA. To move to workload certificates, see the package's README.
   options:
     version: {type: string, enum: ["3.4.9", "3.4.16", "3.5.37", "3.6.18"], description: etcd version. Upgrade one minor version at a time.}
-    members: {type: integer, enum: [1, 3], immutable: true, description: Number of members.}
+    members: {type: integer, enum: [1, 3, 5], description: Number of members.}
     cpus: {type: cpus, description: CPU share of each member.}
     memory: {type: bytes, minimum: 128Mi, description: Memory limit of each member.}
     disk: {type: bytes, description: Size of each member's volume.}
     flags: {type: string, description: "Further flags, separated by spaces. Keep a compaction flag, or the history fills the backend quota."}
+    peerCertificates:
+      type: string
+      enum: ["", migrate, workload]
+      description: "What members present to each other: workload certificates, or if empty, those of the generated CA. Change it through `migrate`."
+    backupStore: {type: string, description: BackupStore for each member's backups. Empty disables them.}
+    backupSchedule: {type: string, description: "When to take a backup, as a cron expression in UTC."}
   secrets:
-    ca: {generate: certificateAuthority, description: Signs the certificates of members and clients.}
+    ca: {generate: certificateAuthority, rotate: [dev, production], description: Signs the certificates of clients and of the client port.}
   connect:
     - {label: Endpoint, workload: "Stateful/$(vars.name)", port: client}
     - {label: Client CA, secret: ca}

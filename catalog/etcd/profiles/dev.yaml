@@ -11,3 +11,6 @@ spec:
     memory: 256Mi
     disk: 1Gi
     flags: --auto-compaction-retention=1h
+    peerCertificates: workload
+    backupStore: ""
+    backupSchedule: "@daily"

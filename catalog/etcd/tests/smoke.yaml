@@ -2,6 +2,7 @@ apiVersion: kelson/v1
 kind: PackageTest
 metadata: {name: smoke}
 spec:
+  format: 2
   client: client.yaml
   timeout: 20m
   steps:
@@ -10,3 +11,10 @@ spec:
     - shell: kelson exec "$KELSON_PACKAGE_NAME" -- sh etcd.sh snapshot | grep -ac first/50
     - kill: {workload: "Stateful/$(vars.name)", slot: 0}
     - check: [read, first]
+    - upgrade: {members: 3}
+    - upgrade: {members: 1}
+    - shell: until [ "$(kelson exec "$KELSON_PACKAGE_NAME.0" -- sh etcd.sh ctl member list | wc -l)" = 1 ]; do sleep 1; done
+    - check: [write, second]
+    # The kept volumes are of members that the cluster has removed.
+    - upgrade: {members: 3}
+    - check: [members, second]
