@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result, ensure};
 use kelson_package_tester::{
-    CACHE_VARIABLE, Host, HostSettings, TASK_USER, cache_directory, host_path, output,
+    CACHE_VARIABLE, Host, HostSettings, TASK_USER, cache_directory, host_path,
 };
 use kelson_testkit::containers::{self, LanHost, Registry};
 use kelson_testkit::programs::Package;

@@ -1,9 +1,11 @@
 //! The episodes in which an operator changes the instance.
 
+use std::collections::BTreeSet;
 use std::fs;
 use std::os::unix::fs::chown;
 
 use anyhow::{Context as _, Result, ensure};
+use kelson_model::view::{List, VolumeView};
 use kelson_package_manager::Values;
 use serde_json::json;
 use tokio::time::sleep;
@@ -42,27 +44,42 @@ impl Player<'_> {
         cluster.commit("Add a backup store").await.map(drop)
     }
 
-    async fn count_servers(&self) -> Result<usize> {
-        let tasks = self.run.cluster.live_tasks().await?;
-        Ok(tasks
-            .iter()
-            .filter(|it| !it.name.starts_with(CLIENT))
-            .count())
+    /// The names of the replicas that run.
+    async fn replicas(&self) -> Result<BTreeSet<String>> {
+        let names = self
+            .run
+            .cluster
+            .live_tasks()
+            .await?
+            .into_iter()
+            .map(|it| it.name);
+        Ok(names.filter(|it| !it.starts_with(CLIENT)).collect())
     }
 
+    /// The volumes of the removed replicas are deleted, so no data may be left only there.
     pub(super) async fn scale(&mut self) -> Result<()> {
         let scale = self.drill.scale.as_ref().context("`scale` is not set")?;
         let (cluster, limit) = (self.run.cluster, self.run.timeout);
         self.lab.add_nodes(cluster, scale.agents.into()).await?;
-        let before = self.count_servers().await?;
+        let before = self.replicas().await?;
         let up = within(limit, self.run.upgrade(&[], &scale.up)).await;
         up.context("up")?;
-        let most = self.count_servers().await?;
-        ensure!(most > before, "`up` has added no task");
+        let most = self.replicas().await?;
+        ensure!(most.len() > before.len(), "`up` has added no replica");
         within(limit, async {
             self.run.upgrade(&[], &scale.down).await?;
-            while self.count_servers().await? >= most {
+            while self.replicas().await?.len() >= most.len() {
                 sleep(POLL_INTERVAL).await;
+            }
+            let removed = &most - &self.replicas().await?;
+            let volumes: List<VolumeView> = cluster.client()?.get_as("/v1/volumes", &[]).await?;
+            for it in &volumes.items {
+                if it.task.is_none() && removed.contains(&format!("{}.{}", it.object.name, it.slot))
+                {
+                    cluster
+                        .kelson(&["volumes", "delete", &it.id, "--yes"])
+                        .await?;
+                }
             }
             Ok(())
         })
