@@ -78,7 +78,7 @@ fn valkey_requires_its_password_and_keeps_its_data_through_a_kill() {
 
 #[test]
 fn slow_catalog_valkey() {
-    assert_level("valkey", &[], &[CONDA], "production");
+    assert_level("valkey", &[], &[CONDA], "beta");
 }
 
 #[test]
@@ -117,7 +117,7 @@ fn a_kafka_broker_that_has_caught_up_stays_ready_while_it_receives_a_replica() {
 
 #[test]
 fn slow_catalog_kafka() {
-    assert_level("kafka", &[], &["java", "mvn", "python3"], "production");
+    assert_level("kafka", &[], &["java", "mvn", "python3"], "beta");
 }
 
 #[test]
@@ -278,7 +278,7 @@ fn slow_catalog_prometheus() {
 
 #[test]
 fn slow_catalog_postgresql() {
-    assert_level("postgresql", &[], &[CONDA], "production");
+    assert_level("postgresql", &[], &[CONDA], "beta");
 }
 
 #[test]

@@ -2,6 +2,7 @@ apiVersion: kelson/v1
 kind: PackageTest
 metadata: {name: failover}
 spec:
+  format: 2
   profile: production
   agents: 4
   namespace: shop/eu

@@ -2,6 +2,7 @@ apiVersion: kelson/v1
 kind: PackageTest
 metadata: {name: migration}
 spec:
+  format: 2
   from: 1.0.0
   profile: production
   agents: 3
