@@ -2,7 +2,7 @@ apiVersion: kelson/v1
 kind: Package
 metadata: {name: hdfs}
 spec:
-  version: 1.0.0
+  version: 1.0.1
   description: Hadoop's distributed file system, with automatic NameNode failover.
   homepage: https://hadoop.apache.org
   license: Apache-2.0
@@ -38,7 +38,8 @@ spec:
     jvmOptions: {type: string, description: "JVM flags, separated by spaces."}
     config: {type: string, description: "Further properties for servers and clients, one per line, such as `dfs.blocksize=256m`."}
   dependencies:
-    - {package: zookeeper, option: zookeeper}
+    # The failover controllers connect without TLS or a password.
+    - {package: zookeeper, option: zookeeper, set: {tls: "", authentication: false}}
   requires:
     - {attribute: runtime.java, like: "17|21", fix: install a Java 17 runtime and restart the agent}
   connect:

@@ -12,3 +12,8 @@ spec:
     disk: 1Gi
     jvmOptions: -XX:TieredStopAtLevel=1 -XX:+UseSerialGC
     config: ""
+    observers: 0
+    tls: require
+    authentication: true
+    backupStore: ""
+    backupSchedule: "@daily"

@@ -12,7 +12,7 @@ spec:
           tasks:
             - name: server
               placement:
-                constraints:
-                  - {attribute: machine, unique: true}
-                  - {attribute: runtime.java, like: "17|21|25"}
-                preferences: [{attribute: zone, without: "Stateful/$(vars.name)"}]
+                constraints: [{attribute: machine, unique: true}]
+                preferences: &zones [{attribute: zone, without: "Stateful/$(vars.name)"}]
+            - name: observer
+              placement: {preferences: *zones}

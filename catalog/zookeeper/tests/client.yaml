@@ -4,11 +4,19 @@ metadata: {name: client}
 spec:
   retries: 0
   run:
-    command: python3
+    command: python/bin/python3
     args: [-u, client.py]
     dns: cluster
-    env: {NAME: "$(vars.name)", SERVERS: "$(vars.servers)", PYTHONPATH: lib}
+    env:
+      NAME: "$(vars.name)"
+      SERVERS: "$(vars.servers)"
+      PASSWORD: {secretRef: "$(vars.name)-password"}
+      PYTHONPATH: lib
+    certificate: {path: tls}
     files:
       - {path: client.py, source: ./client.py}
       - {path: client.lock, source: ./client.lock}
-    dependencies: [{client: pip, lockfile: client.lock, path: lib}]
+      - {path: python.lock, source: ./python.lock}
+    dependencies:
+      - {client: conda, lockfile: python.lock, path: python}
+      - {client: pip, lockfile: client.lock, path: lib}

@@ -2,9 +2,11 @@ apiVersion: kelson/v1
 kind: PackageTest
 metadata: {name: smoke}
 spec:
+  format: 2
   set: {servers: 1}
   client: client.yaml
   steps:
+    - check: [drill-anonymous]
     - check: [write, first]
     - kill: {workload: "Stateful/$(vars.name)", slot: 0}
     # Editing the overlay bypasses the immutable option, but not the Stateful's fixed count.

@@ -1,0 +1,28 @@
+apiVersion: kelson/v1
+kind: PackageTest
+metadata: {name: drill}
+spec:
+  format: 2
+  profile: production
+  agents: 3
+  set:
+    version: "3.9.5"
+    backupStore: drill
+    memory: 256Mi
+    disk: 1Gi
+    jvmOptions: -XX:TieredStopAtLevel=1 -XX:+UseSerialGC
+  client: client.yaml
+  timeout: 5m
+  steps:
+    - check: [foreign-peer]
+  drill:
+    # The highest ID wins an election between equal logs.
+    roles:
+      - {workload: "Stateful/$(vars.name)", slot: 2}
+      - {workload: "Stateful/$(vars.name)", slot: 1}
+    maxPause: 30s
+    metrics: {workload: "Stateful/$(vars.name)", port: metrics}
+    scale: {up: {observers: 1}, down: {observers: 0}}
+    setting: {config: maxSessionTimeout=60000}
+    upgrade: {version: "3.9.6"}
+    restore: ["Stateful/$(vars.name)"]
