@@ -544,6 +544,28 @@ fn two_groups_that_start_together_each_spread_over_the_zones() {
     }
 }
 
+/// The placement of the Kafka package's controllers and brokers.
+#[test]
+fn a_group_spreads_evenly_over_zones_that_an_earlier_group_has_filled() {
+    let world = &mut World::new(Way::Warm, 1);
+    with_disks(world, 9);
+    let names = ["controller", "broker"];
+    let tasks = names.map(|it| {
+        json!({"name": it, "group": it, "run": {"command": it},
+            "placement": {"preferences": [{"attribute": "zone", "without": DB}]},
+            "volumes": [{"name": it, "size": "1Mi", "path": "data"}]})
+    });
+    let groups = names.map(|it| json!({"name": it, "count": 3}));
+    let phases = names.map(|it| json!({"name": it, "group": it, "tasks": [it]}));
+    let plan = json!({"name": "deploy", "phases": phases});
+    roll_out(
+        world,
+        &json!({"groups": groups, "tasks": tasks, "plans": [plan]}),
+    );
+    world.wait(120);
+    assert_eq!(zones(world, 1), ["z0", "z1", "z2"]);
+}
+
 fn zones(world: &World, template: u32) -> Vec<String> {
     let state = &world.cluster.state;
     let mut zones = Vec::from_iter(running(world, template).iter().map(|it| {

@@ -350,8 +350,8 @@ impl Search {
 
     fn next_spread(&mut self, context: &SearchContext<'_>, max: u32) -> Option<(AgentId, u32)> {
         let reserved = self.next_reserving(context, max);
-        if let Some((preferences, (agent, _))) = self.anti_affinity.as_mut().zip(reserved) {
-            preferences.occupy(context.state, agent);
+        if let Some((preferences, (agent, count))) = self.anti_affinity.as_mut().zip(reserved) {
+            preferences.occupy(context.state, agent, count);
         }
         if let Some(found) = reserved.or_else(|| self.next_unoccupied(context)) {
             return Some(found);

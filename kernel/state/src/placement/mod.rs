@@ -27,7 +27,7 @@ pub(crate) use self::shared_volumes::SharedVolumes;
 pub use self::shared_volumes::explain_shared_volumes;
 pub use self::topology::{
     TopologyConstraint, TopologyConstraints, has_topology_constraints, is_still_eligible,
-    max_tasks_under,
+    max_tasks_under, tasks_by_agent,
 };
 pub(crate) use self::transfer_target::{Relocation, companions};
 pub(crate) use self::victims::MAX_PREEMPTED_AGENTS;

@@ -287,7 +287,7 @@ pub fn max_tasks_under(constraint: &Constraint, places: &[(&Agent, u64)]) -> Opt
 
 /// The number of tasks of a demand's version per agent, including empty slots that volumes bind
 /// there.
-fn tasks_by_agent(
+pub fn tasks_by_agent(
     state: &State,
     demand: &Demand,
     template: &TaskTemplate,
