@@ -493,3 +493,19 @@ fn slow_data_a_requested_backup_fails_if_it_skips_a_slot() -> Result<()> {
     );
     Ok(())
 }
+
+#[test]
+fn slow_data_a_requested_dump_succeeds_after_a_scale_down() -> Result<()> {
+    let site = Site::start(programs::kelson()?)?;
+    let dump = "store: offsite, dump: {command: echo, args: [whole], file: sql}";
+    let two = DB.replace("BACKUP", dump) + "  instances: 2\n";
+    site.dev
+        .settle(&site.repo.commit_file("kelson/db.yaml", two, "two")?)?;
+    site.set_backup(dump)?;
+    site.until("the scale-down", || {
+        Ok(site.dev.ok(&["backup", "status"])?.contains("no task"))
+    })?;
+    let table = site.dev.ok(&["backup", "create", "db", "--wait"])?;
+    assert!(table.contains("no task to run the dump"), "{table}");
+    Ok(())
+}

@@ -167,8 +167,11 @@ async fn answered(client: &Client, key: &ObjectKey, request: Index) -> Result<Ve
 }
 
 fn show(context: &Context, rows: Vec<BackupStatus>, is_result: bool) -> Result<Exit> {
+    let is_any_active = rows.iter().any(|it| it.paused.is_none());
     let problems = Vec::from_iter(rows.iter().filter_map(|row| {
         let what = match (&row.paused, &row.error) {
+            // The table shows the volumes that remain after a scale-down.
+            (Some(why), _) if is_any_active && why == BackupStatus::WITHOUT_TASK => return None,
             (Some(why), _) if is_result => format!("was skipped: {why}"),
             (_, Some(error)) => format!("failed: {error}"),
             _ if row.late => "is late".to_owned(),

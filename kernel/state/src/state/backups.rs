@@ -186,7 +186,7 @@ impl State {
             && is_at_rest
             && all(&|it| self.users_of(it).next().is_none())
         {
-            Some("it has no task to run the dump")
+            Some(BackupStatus::WITHOUT_TASK)
         } else {
             None
         }
