@@ -44,12 +44,35 @@ impl Cgroup {
         self.controllers.iter().any(|name| name == controller)
     }
 
+    /// Its directory and those of the cgroups that a task has nested in it, parents first.
+    fn subtree(&self) -> Vec<PathBuf> {
+        let (mut all, mut visited) = (vec![self.path.clone()], 0);
+        while let Some(directory) = all.get(visited) {
+            let entries = fs::read_dir(directory).into_iter().flatten().flatten();
+            let children = entries.filter(|it| it.file_type().is_ok_and(|it| it.is_dir()));
+            let children = Vec::from_iter(children.map(|it| it.path()));
+            all.extend(children);
+            visited += 1;
+        }
+        all
+    }
+
     fn pids(&self) -> Vec<i32> {
-        fs::read_to_string(self.path.join("cgroup.procs"))
-            .unwrap_or_default()
-            .lines()
-            .filter_map(|line| line.parse().ok())
-            .collect()
+        let read = |it: &PathBuf| fs::read_to_string(it.join("cgroup.procs")).ok();
+        let lines = String::from_iter(self.subtree().iter().filter_map(read));
+        lines.lines().filter_map(|it| it.parse().ok()).collect()
+    }
+
+    /// A v2 cgroup that passes controllers to its children takes no process, so a leaf does.
+    fn add(&self, file: &str, pid: u32) -> std::io::Result<()> {
+        match fs::write(self.path.join(file), pid.to_string()) {
+            Err(error) if Errno::from_io_error(&error) == Some(Errno::BUSY) => {
+                let leaf = self.path.join("kelson");
+                fs::create_dir_all(&leaf)?;
+                fs::write(leaf.join(file), pid.to_string())
+            }
+            added => added,
+        }
     }
 }
 
@@ -83,7 +106,8 @@ impl TaskCgroups {
                 CgroupVersion::V2 => "cgroup.procs",
             };
             let path = group.path.display();
-            fs::write(group.path.join(file), "0")
+            group
+                .add(file, 0)
                 .map_err(|error| format!("cannot join its cgroup: {path}: {error}"))?;
         }
         bind(&self.bindings).map_err(|error| format!("cannot bind-mount its volumes: {error}"))
@@ -92,7 +116,7 @@ impl TaskCgroups {
     /// Puts a process into every group.
     pub fn place(&self, pid: u32) -> std::io::Result<()> {
         for group in &self.groups {
-            fs::write(group.path.join("cgroup.procs"), pid.to_string()).map_err(|error| {
+            group.add("cgroup.procs", pid).map_err(|error| {
                 std::io::Error::new(error.kind(), format!("{}: {error}", group.path.display()))
             })?;
         }
@@ -175,7 +199,9 @@ impl TaskCgroups {
     /// Removes the directories; a group that still holds a process stays.
     pub fn remove(&self) {
         for group in &self.groups {
-            let _ = fs::remove_dir(&group.path);
+            for directory in group.subtree().iter().rev() {
+                let _ = fs::remove_dir(directory);
+            }
         }
     }
 
@@ -226,6 +252,29 @@ fn read_field(path: &Path, name: &str) -> u64 {
 mod tests {
     #![expect(clippy::unwrap_used, reason = "tests")]
     use super::*;
+
+    #[test]
+    fn nested_cgroups_belong_to_the_task() {
+        let directory = tempfile::tempdir().unwrap();
+        let (path, pod) = (
+            directory.path().join("task"),
+            directory.path().join("task/pods/a"),
+        );
+        fs::create_dir_all(&pod).unwrap();
+        fs::write(pod.join("cgroup.procs"), "7\n").unwrap();
+        let groups = TaskCgroups {
+            groups: vec![Cgroup {
+                version: CgroupVersion::V2,
+                controllers: Vec::new(),
+                path: path.clone(),
+            }],
+            ..TaskCgroups::default()
+        };
+        assert!(!groups.is_empty());
+        fs::remove_file(pod.join("cgroup.procs")).unwrap();
+        groups.remove();
+        assert!(!path.exists());
+    }
 
     #[test]
     fn oom_kills_are_read_from_v1_and_v2() {
