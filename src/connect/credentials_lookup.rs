@@ -18,7 +18,8 @@ pub(super) fn cluster_cache() -> Option<PathBuf> {
     Some(user_directory("XDG_CACHE_HOME", ".cache")?.join("clusters"))
 }
 
-fn user_directory(variable: &str, in_home: &str) -> Option<PathBuf> {
+/// Kelson's folder in one of the user's XDG base directories.
+pub(crate) fn user_directory(variable: &str, in_home: &str) -> Option<PathBuf> {
     let absolute = |name: &str| {
         std::env::var_os(name)
             .map(PathBuf::from)

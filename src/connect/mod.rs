@@ -6,6 +6,6 @@ mod credentials_lookup;
 mod discovery;
 mod retry;
 
-pub(crate) use credentials_lookup::default_file as own_credentials;
+pub(crate) use credentials_lookup::{default_file as own_credentials, user_directory};
 pub(crate) use discovery::{local_dev, local_dev_at, resolve_address};
 pub(crate) use retry::OutageRetry;

@@ -644,6 +644,8 @@ fn a_new_package_passes_lint_and_test_and_a_failed_check_shows_its_log() {
     it.refused(&cli, "new queue", 5, "is not empty");
     assert_eq!(it.ok(&cli, "lint queue").stdout, "valid: queue 0.1.0\n");
     assert_eq!(it.json(&cli, "test ./queue")["level"], "alpha");
+    let resumed = it.ok(&cli, "test ./queue --resume --record");
+    assert!(resumed.stderr.contains("already passed"), "{resumed}");
 
     it.repo
         .edit("queue/tests/client.yaml", "retries: 3", "retries: 0")
@@ -655,7 +657,7 @@ fn a_new_package_passes_lint_and_test_and_a_failed_check_shows_its_log() {
             "  set: {greeting: '${KELSON_ADDR}'}\n  steps:",
         )
         .unwrap();
-    let failed = it.run(&cli, "test ./queue");
+    let failed = it.run(&cli, "test ./queue --resume");
     assert!(
         failed.code == Some(1) && failed.stdout.contains("level: none"),
         "{failed}"

@@ -4,14 +4,13 @@ use kelson_model::quantity::Millis;
 use serde::{Deserialize, Serialize};
 
 use crate::options::Values;
-use crate::test_format::Replica;
 
 /// What the episodes need to know about a package. One whose field is absent is not played.
 #[derive(Debug, Clone, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct Drill {
     /// One replica of each role. Faults hit the first, and each is drained.
-    pub roles: Vec<Replica>,
+    pub roles: Vec<Role>,
     /// The longest allowed time between two acknowledged writes.
     pub max_pause: Millis,
     /// How near the start of a fault an acknowledged write may be lost.
@@ -20,6 +19,9 @@ pub struct Drill {
     /// Where the servers export metrics.
     #[serde(default)]
     pub metrics: Option<MetricsEndpoint>,
+    /// The ports that clients outside the cluster use.
+    #[serde(default)]
+    pub outside: Vec<OutsidePort>,
     /// How to add and remove replicas.
     #[serde(default)]
     pub scale: Option<Scale>,
@@ -35,6 +37,38 @@ pub struct Drill {
     /// Episodes that the package does not support.
     #[serde(default)]
     pub omit: Vec<Episode>,
+}
+
+/// Selects the replica that has a role.
+#[derive(Debug, Clone, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct Role {
+    /// `KIND/NAME`.
+    pub workload: String,
+    /// Its slot.
+    #[serde(default)]
+    pub slot: Option<u32>,
+    /// A subset, such as `primary`, whose first slot is meant.
+    #[serde(default)]
+    pub subset: Option<String>,
+    /// A role that only the servers know. The client prints its slot.
+    #[serde(default)]
+    pub locate: Option<String>,
+}
+
+/// An entry of a Route's `tcp`.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct OutsidePort {
+    /// The port on the ingress node.
+    pub listen: u16,
+    /// The name of a workload.
+    pub service: String,
+    /// The name of its port.
+    pub port: String,
+    /// Limits the backends to this subset.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub subset: Option<String>,
 }
 
 /// A port that serves Prometheus metrics over plain HTTP.

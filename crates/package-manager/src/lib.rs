@@ -45,7 +45,7 @@ pub use change::Change;
 pub use checkout::{Checkout, write_files};
 pub use checks::{Checks, Validated, check_names};
 pub use connect::ConnectionView;
-pub use drill_format::{Drill, Episode, MetricsEndpoint, Scale};
+pub use drill_format::{Drill, Episode, MetricsEndpoint, OutsidePort, Role, Scale};
 pub use error::{Cause, Error, Field};
 pub use format::{
     Connection, Dependency, Generator, PackageSpec, Requirement, SecretSpec, UpgradeRule,

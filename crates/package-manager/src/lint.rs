@@ -350,7 +350,12 @@ impl Linter<'_> {
                 Step::Kill(it) | Step::Replace(it) => {
                     missing(&rendered, &it.workload, &values, None)
                 }
-                Step::Plan { workload, .. } => missing(&rendered, workload, &values, None),
+                Step::Plan { workload, .. } | Step::KillAll(workload) => {
+                    missing(&rendered, workload, &values, None)
+                }
+                Step::Rotate(key) if !self.package.spec.secrets.contains_key(key) => {
+                    Some(format!("the package has no secret \"{key}\""))
+                }
                 Step::Upgrade(set) => invalid_option(set),
                 Step::Profile(name) => self.package.defaults(name).err().map(|it| it.message),
                 _ => None,

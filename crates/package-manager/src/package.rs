@@ -35,6 +35,8 @@ pub struct Package {
     pub spec: PackageSpec,
     /// All its files, with the tests unless it is a vendored copy.
     pub files: Files,
+    /// The files that come from the build of this binary, and so differ between builds.
+    pub(crate) supplied: Vec<String>,
     pub(crate) document: Document,
     /// The declaration of `image`, if the installer provides that option.
     image: Option<OptionSpec>,
@@ -67,6 +69,7 @@ impl Package {
             name,
             spec,
             files,
+            supplied: Vec::new(),
             document,
         })
     }

@@ -91,6 +91,8 @@ pub enum Step {
     Finish {},
     /// Sends SIGKILL to a replica's tasks.
     Kill(Replica),
+    /// Sends SIGKILL to all tasks of this workload at once.
+    KillAll(String),
     /// Replaces a replica's node with an empty one.
     Replace(Replica),
     /// Waits until all instances are healthy.
@@ -99,6 +101,8 @@ pub enum Step {
     Upgrade(Values),
     /// Changes the profile, and waits for the rollout.
     Profile(String),
+    /// Generates this secret again, and waits for the rollout.
+    Rotate(String),
     /// Runs a plan of a Stateful to completion.
     Plan {
         /// `Stateful/NAME`.
@@ -257,9 +261,9 @@ impl PackageTest {
             wrong("/spec/drill/roles", "name at least one replica");
         }
         for (index, role) in drill.roles.iter().enumerate() {
-            if role.slot.is_some() == role.subset.is_some() {
+            if role.slot.iter().count() + role.subset.iter().chain(&role.locate).count() != 1 {
                 let at = format!("/spec/drill/roles/{index}");
-                wrong(&at, "set exactly one of `slot` and `subset`");
+                wrong(&at, "set exactly one of `slot`, `subset` and `locate`");
             }
         }
         if let Some(scale) = &drill.scale {
@@ -317,7 +321,9 @@ impl PackageTest {
                 Step::Check(_) | Step::Start(_) if self.client.is_none() => {
                     wrong(&at, "this step needs `spec.client`");
                 }
-                Step::Kill(_) | Step::Replace(_) | Step::Profile(_) if self.drill.is_some() => {
+                Step::Kill(_) | Step::KillAll(_) | Step::Replace(_) | Step::Profile(_)
+                    if self.drill.is_some() =>
+                {
                     wrong(&at, "move this step to a test without `drill`");
                 }
                 Step::Start(_) => started = Some(at),

@@ -93,7 +93,7 @@ impl TestResults {
 impl Package {
     /// A digest of the files that decide the outcome of its tests.
     pub fn digest(&self) -> Digest {
-        let files = self.files.iter();
+        let files = self.files.iter().filter(|it| !self.supplied.contains(it.0));
         let files = files.filter(|(path, _)| !["README.md", RESULTS_FILE].contains(&path.as_str()));
         let lines = files.map(|(path, it)| format!("{} {path}\n", Digest::of(it)));
         Digest::of(String::from_iter(lines).as_bytes())

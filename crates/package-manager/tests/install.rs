@@ -97,7 +97,10 @@ fn the_newest_release_is_the_default_version() {
 #[test]
 fn the_build_can_supply_a_file_of_a_built_in_package() {
     let catalog = Catalog::built_in(&[("valkey/base/scheduler.wasm", b"\0asm")]);
-    let files = catalog.package("valkey", None).unwrap().files;
+    let package = catalog.package("valkey", None).unwrap();
+    let source = Catalog::built_in(&[]).package("valkey", None).unwrap();
+    assert_eq!(package.digest(), source.digest());
+    let files = package.files;
     assert_eq!(files["base/scheduler.wasm"], b"\0asm"[..]);
 }
 

@@ -72,6 +72,7 @@ fn each_mistake_in_a_drill_gives_one_error_at_its_place() {
     for (from, to, wanted) in [
         ("format: 2", "format: 1", "a drill needs `format: 2`"),
         ("format: 2", "format: 3", "5: the format is 1 or 2"),
+        ("slot: 0}", "slot: 0, locate: a}", "10: set exactly one of"),
         ("slot: 0}", "}", "10: set exactly one of"),
         (
             "[{workload: \"Service",
@@ -93,6 +94,11 @@ fn each_mistake_in_a_drill_gives_one_error_at_its_place() {
             "greeting: newer",
             "version: 2",
             "15: the package web has no option",
+        ),
+        (
+            "- check: [Hello]",
+            "- rotate: key",
+            "18: the package has no secret",
         ),
         ("- check: [Hello]", kill, "18: move this step"),
     ] {

@@ -9,6 +9,7 @@ mod diagnosis;
 mod drill;
 mod lab;
 mod loopback;
+mod passed_tests;
 mod runner;
 mod software;
 mod steps;
@@ -17,5 +18,6 @@ pub use drill::Writes;
 pub use lab::{
     Host, HostSettings, TASK_USER, drop_packets, output, partition, pass_packets, power_off,
 };
+pub use passed_tests::PassedTest;
 pub use runner::TestRunner;
 pub use software::{CACHE_VARIABLE, cache_directory, host_path, prefetch};

@@ -77,10 +77,15 @@ impl TestRunner {
         outcome.await?
     }
 
-    async fn prepare(&self) -> Result<TestCluster> {
+    /// The package and its dependencies, by name.
+    pub(crate) fn packages(&self) -> Result<BTreeMap<String, Package>> {
         let mut packages = BTreeMap::new();
         with_dependencies(self.package.clone(), &self.catalog, &mut packages)?;
-        TestCluster::new(&packages).await
+        Ok(packages)
+    }
+
+    async fn prepare(&self) -> Result<TestCluster> {
+        TestCluster::new(&self.packages()?).await
     }
 
     fn limit(&self, test: &PackageTest) -> Duration {

@@ -118,19 +118,17 @@ impl<'a> Run<'a> {
                 }
                 Ok(())
             }
-            Step::Kill(replica) => {
-                let victims = self.tasks_of(replica).await?;
-                kill_all(&victims);
-                let is_victim = |it: &TaskRow| {
-                    victims
-                        .iter()
-                        .any(|victim| victim.id == it.id && victim.pid == it.pid)
-                };
-                while self.cluster.live_tasks().await?.iter().any(is_victim) {
-                    sleep(POLL_INTERVAL / 4).await;
-                }
-                Ok(())
+            Step::Kill(replica) => self.kill(&self.tasks_of(replica).await?).await,
+            Step::KillAll(workload) => {
+                let (key, mut tasks) = (self.key(workload)?, self.cluster.live_tasks().await?);
+                tasks.retain(|it| it.workload == key && it.pid.is_some());
+                ensure!(!tasks.is_empty(), "{key} has no running task");
+                self.kill(&tasks).await
             }
+            Step::Rotate(key) => self
+                .upgrade(&["--rotate", key], &Values::new())
+                .await
+                .map(drop),
             Step::Replace(replica) => {
                 let agent = self
                     .tasks_of(replica)
@@ -173,6 +171,19 @@ impl<'a> Run<'a> {
         }
     }
 
+    async fn kill(&self, victims: &[TaskRow]) -> Result<()> {
+        kill_all(victims);
+        let is_victim = |it: &TaskRow| {
+            victims
+                .iter()
+                .any(|victim| victim.id == it.id && victim.pid == it.pid)
+        };
+        while self.cluster.live_tasks().await?.iter().any(is_victim) {
+            sleep(POLL_INTERVAL / 4).await;
+        }
+        Ok(())
+    }
+
     fn environment(&self) -> TestEnvironment {
         TestEnvironment {
             scratch: self.cluster.path("scratch").to_string_lossy().into_owned(),
@@ -180,7 +191,7 @@ impl<'a> Run<'a> {
         }
     }
 
-    fn values(&self) -> Result<Values> {
+    pub(super) fn values(&self) -> Result<Values> {
         Ok(self.instance()?.values()?)
     }
 

@@ -10,7 +10,8 @@ use kelson_package_manager::{
     Catalog, Episode, EpisodeResult, Error, Level, Origin, Package, PackageTest, RESULTS_FILE,
     TestResults,
 };
-use kelson_package_tester::TestRunner;
+use kelson_package_tester::{PassedTest, TestRunner};
+use kelson_reconciler::ManifestChecker;
 use serde::Serialize;
 use serde_json::json;
 use tokio::signal::unix::{SignalKind, signal};
@@ -20,6 +21,7 @@ use crate::commands::inspect::wait::parse_duration;
 use crate::commands::manifests::local::open_checker;
 use crate::commands::package::authoring::Lint;
 use crate::commands::package::results::episode_table;
+use crate::connect::user_directory;
 use crate::context::Context;
 use crate::exit::{Exit, Failure};
 use crate::output::{Cell, Table, Tint, eprint_line, print, sanitize_lines};
@@ -38,6 +40,9 @@ pub(super) struct Test {
     /// Write the level and the measured pauses to the package's tests/results.json
     #[arg(long, conflicts_with_all = ["only", "episodes"])]
     record: bool,
+    /// Skip the tests whose last run on the same files passed
+    #[arg(long, conflicts_with = "episodes")]
+    resume: bool,
     /// Leave the cluster of a failed test running, or a drill's logs, and run no further test
     #[arg(long)]
     keep: bool,
@@ -79,6 +84,31 @@ fn record_path(catalog: &Catalog, tests: &[PackageTest]) -> Result<PathBuf> {
     Ok(Path::new(directory).join(RESULTS_FILE))
 }
 
+async fn run_or_resume(
+    runner: &TestRunner,
+    test: &PackageTest,
+    checker: &ManifestChecker,
+    may_resume: bool,
+) -> Result<Vec<EpisodeResult>> {
+    let cache = user_directory("XDG_CACHE_HOME", ".cache");
+    let passed = cache.map(|it| PassedTest::new(&it.join("package-tests"), runner, test));
+    let passed = passed.transpose()?;
+    if may_resume && let Some(results) = passed.as_ref().and_then(PassedTest::read) {
+        eprint_line(&format!("{}: already passed on these files", test.name));
+        return Ok(results);
+    }
+    let outcome = runner.run(test, checker).await;
+    // Single episodes can disprove a drill, but not prove it.
+    if let Some(passed) = passed.filter(|_| runner.episodes.is_empty() || outcome.is_err())
+        && let Err(error) = passed.write(outcome.as_deref().ok())
+    {
+        eprint_line(&format!(
+            "warning: --resume will not know this run: {error:#}"
+        ));
+    }
+    outcome
+}
+
 pub(super) async fn run(arguments: &Test, context: &Context) -> Result<Exit> {
     let (package, catalog, findings) = arguments.package.check().await?;
     if !findings.errors.is_empty() {
@@ -107,7 +137,7 @@ pub(super) async fn run(arguments: &Test, context: &Context) -> Result<Exit> {
     for test in &tests {
         let started = Instant::now();
         let outcome = tokio::select! {
-            outcome = runner.run(test, &checker) => outcome,
+            outcome = run_or_resume(&runner, test, &checker, arguments.resume) => outcome,
             _ = terminate.recv() => return Ok(Exit::Interrupted),
             _ = hangup.recv() => return Ok(Exit::Interrupted),
         };

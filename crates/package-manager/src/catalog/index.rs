@@ -2,6 +2,8 @@
 
 use std::path::Path;
 
+use bytes::Bytes;
+
 use super::git;
 use super::origin::Origin;
 use super::store::Store;
@@ -18,13 +20,20 @@ pub struct Catalog {
     single: Option<Box<Package>>,
     /// Where dependencies are looked for next.
     fallback: Option<Box<Catalog>>,
+    /// The build products of built-in packages, which a checkout of their source lacks too.
+    supplied: Files,
 }
 
 impl Catalog {
     /// The catalog in this binary. `supplied` adds files that the build produces, such as a
     /// scheduler component, by their paths in the catalog.
     pub fn built_in(supplied: &[(&str, &'static [u8])]) -> Self {
-        Self::new(Origin::BuiltIn, Store::built_in(supplied), None)
+        let supplied = supplied.iter();
+        let supplied = supplied.map(|(path, it)| ((*path).to_owned(), Bytes::from_static(it)));
+        Self {
+            supplied: supplied.collect(),
+            ..Self::new(Origin::BuiltIn, Store::built_in(), None)
+        }
     }
 
     /// A catalog of these files, which counts as the built-in one.
@@ -37,6 +46,7 @@ impl Catalog {
             origin,
             store,
             single: None,
+            supplied: fallback.iter().flat_map(|it| it.supplied.clone()).collect(),
             fallback: fallback.map(Box::new),
         }
     }
@@ -78,7 +88,7 @@ impl Catalog {
                 });
                 let siblings = Self::new(above, parent, Some(built_in));
                 let mut catalog = Self::new(origin.clone(), Store::Directory(own), Some(siblings));
-                catalog.single = Some(Box::new(Package::new(catalog.store.files("")?, path)?));
+                catalog.single = Some(Box::new(catalog.read("", path)?));
                 Ok(catalog)
             }
             Origin::Git {
@@ -97,6 +107,20 @@ impl Catalog {
                 Ok(Self::new(origin, store, Some(built_in)))
             }
         }
+    }
+
+    fn read(&self, folder: &str, place: &str) -> Result<Package, Error> {
+        let mut package = Package::new(self.store.files(folder)?, place)?;
+        for (path, bytes) in &self.supplied {
+            if let Some((name, path)) = path.split_once('/')
+                && name == package.name
+                && !package.files.contains_key(path)
+            {
+                package.files.insert(path.to_owned(), bytes.clone());
+                package.supplied.push(path.to_owned());
+            }
+        }
+        Ok(package)
     }
 
     /// Where it is; for git, with the commit.
@@ -135,7 +159,7 @@ impl Catalog {
         let single = self.single.as_deref().filter(|it| it.name == name);
         let mut versions = Vec::from_iter(single.cloned());
         for folder in self.folders(name) {
-            let package = Package::new(self.store.files(&folder)?, &folder)?;
+            let package = self.read(&folder, &folder)?;
             if package.name != name {
                 let message = format!("the name must be that of its folder, \"{name}\"");
                 let fault = package.document.fault("/metadata/name", message, "");

@@ -31,8 +31,8 @@ pub(super) enum Store {
 }
 
 impl Store {
-    pub(super) fn built_in(supplied: &[(&str, &'static [u8])]) -> Self {
-        let files = BUILT_IN.iter().chain(supplied);
+    pub(super) fn built_in() -> Self {
+        let files = BUILT_IN.iter();
         let files = files.map(|(path, bytes)| ((*path).to_owned(), Bytes::from_static(bytes)));
         Self::Memory(files.collect())
     }

@@ -33,7 +33,7 @@ const SIGNAL_TASKS: &str = r#"for pid; do
 done"#;
 
 impl Player<'_> {
-    async fn victim(&self) -> Result<(String, Vec<u32>)> {
+    async fn victim(&mut self) -> Result<(String, Vec<u32>)> {
         let role = self.drill.roles.first();
         self.locate(role.context("the drill has no role")?).await
     }

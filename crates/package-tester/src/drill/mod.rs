@@ -5,6 +5,7 @@
 
 mod faults;
 mod operations;
+mod outside;
 mod player;
 mod security;
 mod writer;

@@ -131,9 +131,9 @@ impl Player<'_> {
     }
 
     pub(super) async fn upgrade(&mut self) -> Result<()> {
-        let before = self.ask("drill-version").await?;
+        let before = self.ask(&["drill-version"]).await?;
         self.run.upgrade(&[], &self.drill.upgrade).await?;
-        let after = self.ask("drill-version").await?;
+        let after = self.ask(&["drill-version"]).await?;
         let (before, after) = (before.trim(), after.trim());
         ensure!(
             before != after,

@@ -12,7 +12,7 @@ use anyhow::{Context as _, Result, anyhow, bail};
 use kelson_model::object::Health;
 use kelson_model::report::ObjectStatus;
 use kelson_model::task::TaskState;
-use kelson_package_manager::{Drill, Episode, EpisodeResult, Replica, TestNeeds};
+use kelson_package_manager::{Drill, Episode, EpisodeResult, Replica, Role, TestNeeds};
 use tokio::time::{sleep, timeout};
 
 use super::writer::{SharedWrites, Writer};
@@ -56,6 +56,7 @@ impl<'a> Player<'a> {
         let (report, limit) = (self.run.report, self.run.timeout);
         self.declare_store().await?;
         self.run.all().await?;
+        self.declare_route().await?;
         within(limit, async {
             self.writer = Some(self.start_writer().await?);
             self.await_writes().await
@@ -131,18 +132,22 @@ impl<'a> Player<'a> {
         })
         .await
         .context("recovery")?;
+        if matches!(episode, Episode::Security | Episode::NodeLoss) {
+            within(limit, self.check_route()).await?;
+        }
         let read_at = Instant::now();
-        let stored = within(limit, self.ask("drill-read")).await?;
+        let stored = within(limit, self.ask(&["drill-read"])).await?;
         let (window, fault) = (Duration::from_millis(self.drill.loss_window.0), self.fault);
         let may_lose = |time: Instant| fault.is_some_and(|it| time.max(it) - time.min(it) < window);
         self.writes.lock().count_lost((read_at, &stored), may_lose)
     }
 
     /// Runs the client to success, and returns its output.
-    pub(super) async fn ask(&mut self, command: &str) -> Result<String> {
-        let job = self.run.start_client(&[command.into()]).await?;
+    pub(super) async fn ask(&mut self, command: &[&str]) -> Result<String> {
+        let arguments = Vec::from_iter(command.iter().map(|it| (*it).into()));
+        let job = self.run.start_client(&arguments).await?;
         let done = self.run.await_success(&job).await;
-        done.with_context(|| command.to_owned())?;
+        done.with_context(|| command.join(" "))?;
         let namespace = self.run.test.namespace.as_str();
         let logs = [
             "logs",
@@ -194,8 +199,19 @@ impl<'a> Player<'a> {
     }
 
     /// The node of a replica, and the process IDs of its tasks there.
-    pub(super) async fn locate(&self, role: &Replica) -> Result<(String, Vec<u32>)> {
-        let tasks = self.run.tasks_of(role).await?;
+    pub(super) async fn locate(&mut self, role: &Role) -> Result<(String, Vec<u32>)> {
+        let mut replica = Replica {
+            workload: role.workload.clone(),
+            slot: role.slot,
+            subset: role.subset.clone(),
+        };
+        if let Some(name) = &role.locate {
+            let output = self.ask(&["drill-locate", name]).await?;
+            let last = output.trim().lines().last().unwrap_or_default();
+            let problem = || format!("`drill-locate {name}` printed \"{last}\", not a slot number");
+            replica.slot = Some(last.trim().parse().with_context(problem)?);
+        }
+        let tasks = self.run.tasks_of(&replica).await?;
         let node = tasks.iter().find_map(|it| it.agent_name.clone());
         let node = node.context("the replica has no node")?;
         let names = Vec::from_iter(tasks.first().map(|it| it.name.as_str()));

@@ -10,8 +10,8 @@ const MAX_METRICS_BYTES: usize = 64 << 20;
 
 impl Player<'_> {
     pub(super) async fn check_security(&mut self) -> Result<()> {
-        self.ask("drill-anonymous").await?;
-        self.ask("drill-tls").await?;
+        self.ask(&["drill-anonymous"]).await?;
+        self.ask(&["drill-tls"]).await?;
         let endpoint = self.drill.metrics.as_ref();
         let endpoint = endpoint.context("`metrics` is not set")?;
         let key = self.run.key(&endpoint.workload)?;

@@ -41,7 +41,8 @@ impl Lab {
         };
         lab.start_member(cluster).await?;
         // Enough for three clients, and for no server.
-        join(cluster, &lab.member, &mut lab.client, "--cpus 0.03").await?;
+        let flags = format!("--cpus 0.03 --ingress {}:80", lab.client.address);
+        join(cluster, &lab.member, &mut lab.client, &flags).await?;
         lab.add_nodes(cluster, agents.into()).await?;
         Ok(lab)
     }
@@ -123,7 +124,7 @@ impl Lab {
     }
 }
 
-async fn join(cluster: &TestCluster, member: &Host, host: &mut Host, cpus: &str) -> Result<()> {
+async fn join(cluster: &TestCluster, member: &Host, host: &mut Host, flags: &str) -> Result<()> {
     let token = cluster
         .kelson(&["token", "create", "--role", "agent"])
         .await?;
@@ -137,7 +138,7 @@ async fn join(cluster: &TestCluster, member: &Host, host: &mut Host, cpus: &str)
     let (name, address, zone) = (&host.name, &host.address, host.zone);
     host.start(&format!(
         "join {}:7460 --token {} --name {name} --address {address} --attribute zone=zone-{zone} \
-         {cpus} --memory 256Gi --disk 4Ti",
+         {flags} --memory 256Gi --disk 4Ti",
         member.address,
         token.trim()
     ))
