@@ -2,7 +2,7 @@ apiVersion: kelson/v1
 kind: Package
 metadata: {name: spark}
 spec:
-  version: 1.0.0
+  version: 2.0.0
   description: A batch and stream processing engine in standalone mode, with autoscaled workers.
   homepage: https://spark.apache.org
   license: Apache-2.0
@@ -25,15 +25,24 @@ spec:
       minimum: 512Mi
       pattern: "[0-9]+[MG]i"
       description: Memory limit of the master, in Mi or Gi. The heap gets half.
+    zookeeper:
+      type: string
+      pattern: ".+"
+      profiles: [production]
+      description: The ZooKeeper instance that holds the master's state. It must serve TLS.
     jvmOptions: {type: string, description: "JVM flags of the master, workers and executors, separated by spaces."}
     config: {type: string, description: "Further lines of spark-defaults.conf for the master and workers, such as `spark.deploy.defaultCores=8`."}
   secrets:
     secret: {generate: password, description: "The shared secret of `spark.authenticate`."}
   dependencies:
     - {package: spark-scheduler, shared: true}
+    # A new master waits until its predecessor's session expires, and Spark asks for one of 60 s.
+    - {package: zookeeper, option: zookeeper, suffix: zookeeper, set: {memory: 512Mi, config: maxSessionTimeout=20000}}
+  upgrades:
+    - before: 2.0.0
+      profiles: {production: production-v1}
+      note: The master keeps its state on its volume. To move it to ZooKeeper, see the package's README.
   requires:
-    - {attribute: runtime.java, like: "17|21|25", fix: install a Java 17 runtime and restart the agent}
-    - {attribute: runtime.python, like: "3.11|3.12|3.13|3.14|3.15", fix: install Python 3.11 or later and restart the agent}
     - {attribute: isolation.volumes, like: bind, fix: "run an agent as root, because Spark's drivers and executors open ports that a rootless task cannot publish"}
   connect:
     - {label: Master, workload: "SparkMaster/$(vars.name)", port: rpc}

@@ -17,16 +17,20 @@ spec:
       - {path: demand.py, source: ./demand.py}
       - {path: extra.conf, content: "$(vars.config)\n"}
       - {path: spark.lock, source: "./locks/spark-$(vars.version).lock"}
-    dependencies: [{client: pip, lockfile: spark.lock, path: dist}]
+      - {path: java.lock, source: ./locks/java.lock}
+      - {path: python.lock, source: ./locks/python.lock}
+    dependencies:
+      - {client: conda, lockfile: java.lock, path: java}
+      - {client: conda, lockfile: python.lock, path: python}
+      - {client: pip, lockfile: spark.lock, path: dist}
   resources: {cpus: $(vars.masterCpus), memory: $(vars.masterMemory)}
   ports: [{name: rpc, servicePort: 7077}, {name: ui, servicePort: 8080}]
   # The registered workers and applications, which a restarted master reconnects to.
   volumes: [{name: data, size: 256Mi, path: data}]
-  readiness: {http: {port: ui, path: /json/status}, interval: 5s, timeout: 10s}
+  readiness: {command: {command: bash, args: [spark.sh, elected]}, interval: 5s, timeout: 10s}
+  health: {http: {port: ui, path: /json/status}, grace: 10m, timeout: 10s, failures: 6}
   placement:
     constraints:
-      - {attribute: runtime.java, like: "17|21|25"}
-      - {attribute: runtime.python, like: "3.11|3.12|3.13|3.14|3.15"}
       - {attribute: isolation.volumes, like: bind} # a root agent
 ---
 apiVersion: kelson/v1
@@ -53,14 +57,18 @@ spec:
       - {path: spark.sh, source: ./spark.sh}
       - {path: extra.conf, content: "$(vars.config)\n"}
       - {path: spark.lock, source: "./locks/spark-$(vars.version).lock"}
-    dependencies: [{client: pip, lockfile: spark.lock, path: dist}]
+      - {path: java.lock, source: ./locks/java.lock}
+      - {path: python.lock, source: ./locks/python.lock}
+    dependencies:
+      - {client: conda, lockfile: java.lock, path: java}
+      - {client: conda, lockfile: python.lock, path: python}
+      - {client: pip, lockfile: spark.lock, path: dist}
   resources: {cpus: $(vars.workerCpus), memory: $(vars.workerMemory)}
   ports: [{name: worker}, {name: ui, servicePort: 8081}]
   readiness: {command: {command: bash, args: [spark.sh, registered]}, interval: 5s, timeout: 10s}
+  health: {http: {port: ui, path: /json/}, grace: 10m, timeout: 10s, failures: 6}
   # The master's connection never closes, so draining would only delay the stop.
   stop: {drain: 0s}
   placement:
     constraints:
-      - {attribute: runtime.java, like: "17|21|25"}
-      - {attribute: runtime.python, like: "3.11|3.12|3.13|3.14|3.15"}
       - {attribute: isolation.volumes, like: bind} # a root agent

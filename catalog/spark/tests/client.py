@@ -37,13 +37,25 @@ def rejected():
     print(refusal.strip())
 
 
+def state():
+    with urllib.request.urlopen(f"http://{os.environ['SPARK_MASTER']}:8080/json/") as answer:
+        return json.load(answer)
+
+
 def workers(count):
     """Waits until the master has exactly this many workers."""
-    while True:
-        with urllib.request.urlopen(f"http://{os.environ['SPARK_MASTER']}:8080/json/") as answer:
-            if json.load(answer)["aliveworkers"] == int(count):
-                return
+    while state()["aliveworkers"] != int(count):
         time.sleep(1)
+
+
+def running(name):
+    applications = [(it["name"], it["state"]) for it in state()["activeapps"]]
+    assert applications == [(name, "RUNNING")], applications
+
+
+def recovered():
+    """The master has read its predecessor's workers from the volume."""
+    assert state()["aliveworkers"] == 1, state()
 
 
 if __name__ == "__main__":

@@ -4,7 +4,7 @@ metadata: {name: client}
 spec:
   retries: 0
   run:
-    command: python3
+    command: python/bin/python3
     args: [-u, client.py]
     dns: cluster
     env:
@@ -16,5 +16,12 @@ spec:
       - {path: shuffle.py, source: ./shuffle.py}
       - {path: spark.sh, source: ../base/spark.sh}
       - {path: spark.lock, source: "../base/locks/spark-$(vars.version).lock"}
-    dependencies: [{client: pip, lockfile: spark.lock, path: dist}]
+      - {path: java.lock, source: ../base/locks/java.lock}
+      - {path: python.lock, source: ../base/locks/python.lock}
+    dependencies:
+      - {client: conda, lockfile: java.lock, path: java}
+      - {client: conda, lockfile: python.lock, path: python}
+      - {client: pip, lockfile: spark.lock, path: dist}
   resources: {cpus: 1, memory: 1Gi}
+  # The driver must outlive the master's node.
+  placement: {preferences: [{attribute: machine, without: "SparkMaster/$(vars.name)"}]}

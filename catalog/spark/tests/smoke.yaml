@@ -4,9 +4,12 @@ metadata: {name: smoke}
 spec:
   format: 2
   profile: dev
-  set: {maxWorkers: 1}
+  set: {minWorkers: 1, maxWorkers: 1}
   client: client.yaml
-  timeout: 8m
+  timeout: 15m
   steps:
+    - kill: {workload: "SparkMaster/$(vars.name)", slot: 0}
+    - wait: {}
+    - check: [recovered]
     - check: [pi]
     - check: [rejected]

@@ -1,6 +1,6 @@
 apiVersion: kelson/v1
 kind: PackageTest
-metadata: {name: autoscaling}
+metadata: {name: recovery}
 spec:
   format: 2
   profile: production
@@ -14,20 +14,20 @@ spec:
     workerMemory: 1664Mi
     masterCpus: 2
     masterMemory: 512Mi
-    jvmOptions: -XX:TieredStopAtLevel=1 -XX:+UseSerialGC
+    jvmOptions: &jvm -XX:TieredStopAtLevel=1 -XX:+UseSerialGC
+    zookeeper.memory: 256Mi
+    zookeeper.jvmOptions: *jvm
   client: client.yaml
-  timeout: 8m
+  timeout: 15m
   steps:
     - start: [shuffle]
     - shell: until [ -e "$SCRATCH/mapped" ]; do sleep 0.5; done
     - check: [workers, "2"]
-    # The restarted master recovers the application, and tells it about the lost worker.
-    - kill: {workload: "SparkMaster/$(vars.name)", slot: 0}
+    # The next master recovers the application, and replaces the executors that it loses.
+    - replace: {workload: "SparkMaster/$(vars.name)", slot: 0}
     - wait: {}
-    - check: [workers, "2"]
+    - check: [running, shuffle]
     - kill: {workload: "SparkWorkers/$(vars.name)-workers", slot: 0}
     - shell: touch "$SCRATCH/killed"
     - finish: {}
     - check: [workers, "1"]
-    - upgrade: {workerMemory: 2Gi}
-    - check: [pi]
