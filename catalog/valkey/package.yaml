@@ -2,8 +2,8 @@ apiVersion: kelson/v1
 kind: Package
 metadata: {name: valkey}
 spec:
-  version: 2.0.0
-  description: A Redis-compatible key-value store with Sentinel failover, backup and restore.
+  version: 2.1.0
+  description: A Redis-compatible key-value store with Sentinel failover, TLS, metrics and backups.
   homepage: https://valkey.io
   license: BSD-3-Clause
   keywords: [redis, cache, database, queue]
@@ -21,6 +21,14 @@ spec:
     appendFsync: {type: string, enum: [always, everysec], description: When writes are flushed to disk.}
     failOverAfter: {type: duration, minimum: 1s, description: How long a primary may be down before a replica is promoted.}
     config: {type: string, description: "Further lines of valkey.conf, such as `maxmemory-policy allkeys-lru`."}
+    tls:
+      type: string
+      enum: ["", require]
+      description: "TLS with workload certificates, or plaintext if empty. Change it together with `updateStrategy=parallel`."
+    updateStrategy:
+      type: string
+      enum: [serial, parallel]
+      description: "Whether an update restarts one member at a time, or all at once with an outage."
     backupStore: {type: string, description: BackupStore for snapshots of the primary. Empty disables them.}
     backupSchedule: {type: string, description: "When to take a snapshot, as a cron expression in UTC."}
     spreadBy:
@@ -30,11 +38,16 @@ spec:
       description: "The agent attribute to spread servers and Sentinels over, where possible."
   secrets:
     password: {generate: password, description: Password of the default user.}
-    internal: {generate: password, description: "Password of the user `kelson`, for replication and Sentinel."}
+    internal: {generate: password, description: "Password of the user `kelson`, for replication, Sentinel and metrics."}
   upgrades:
     - before: 2.0.0
       profiles: {production: production-v1}
       note: Only `--profile production` migrates this instance to Sentinel; see the package's README.
+    - before: 2.1.0
+      set: {tls: ""}
+      note: This instance keeps serving plaintext. To enable TLS, see the package's README.
   connect:
     - {label: Primary, workload: "Stateful/$(vars.name)", port: valkey, subset: primary}
     - {label: Password, secret: password}
+    - {label: TLS CA, text: kelson workload-ca show, when: tls}
+    - {label: Try, text: "kelson exec $(vars.name) -- sh cli.sh ping"}

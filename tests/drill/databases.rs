@@ -20,7 +20,8 @@ put_sql() { sql -c "insert into writes values ($1)"; }
 list_sql() { sql -c 'create table if not exists writes (id bigint)' -c 'table writes'; }
 kv() {
     answer=$(printf 'AUTH %s\r\n%s\r\nQUIT\r\n' "$KV_PASSWORD" "$1" |
-        nc -w 4 primary.kv.default.kelson-task.internal 6379)
+        timeout -s KILL 4 OPENSSL s_client -quiet -no-CAfile -no-CApath -no-CAstore \
+            -connect primary.kv.default.kelson-task.internal:6379 2>/dev/null)
     echo "$answer"
     case $answer in "+OK"??"$2"*) ;; *) return 1 ;; esac
 }
@@ -67,14 +68,14 @@ pub(crate) const DATABASES: &[Database] = &[
 ];
 
 pub(crate) fn add_clients(image: ImageBuilder, psql: &Path) -> Result<ImageBuilder> {
-    // It finds its libraries relative to its own path.
-    let psql = psql.to_str().unwrap();
-    let script = SCRIPT.replace("PSQL", psql);
-    DATABASES
-        .iter()
-        .try_fold(image.program(psql, psql)?, |image, it| {
-            image.file(&format!("/www/cgi-bin/{}", it.name), &script, 0o755)
-        })
+    // They find their libraries relative to their own paths.
+    let openssl = psql.with_file_name("openssl");
+    let [psql, openssl] = [psql, openssl.as_path()].map(|it| it.to_str().unwrap());
+    let script = SCRIPT.replace("PSQL", psql).replace("OPENSSL", openssl);
+    let image = image.program(psql, psql)?.program(openssl, openssl)?;
+    DATABASES.iter().try_fold(image, |image, it| {
+        image.file(&format!("/www/cgi-bin/{}", it.name), &script, 0o755)
+    })
 }
 
 impl Database {

@@ -1,30 +1,65 @@
 # shellcheck shell=sh disable=SC2153 # The task sets the variables.
-# Functions for valkey.sh and sentinel.sh. Passwords never appear in a program's arguments.
+# Functions for the other scripts. Passwords never appear in a program's arguments.
+# TLS is the directory of the workload certificate, or empty for plaintext.
 PATH="$PWD/dist/bin:$PATH"
 
 fail() { echo "$*" >&2 && exit 1; }
-quote() { printf '"%s"' "$(printf %s "$1" | sed 's/[\\"]/\\&/g')"; }
+quote() {
+    case $1 in *[\\\"]*) set -- "$(printf %s "$1" | sed 's/[\\"]/\\&/g')" ;; esac
+    printf '"%s"' "$1"
+}
 password=$(quote "$PASSWORD") internal=$(quote "$INTERNAL")
 # While one secret rotates, the other one still authenticates.
 login="auth default $password
 auth kelson $internal"
 rights='on ~* &* +@all'
 
-# Usage: send HOST PORT COMMAND...
+# Checks use the server's Unix socket, since starting a TLS client costs several times as much CPU.
+socket=kelson.sock
+
+cli() { REDISCLI_AUTH=$PASSWORD valkey-cli "$@"; }
+
+# Usage: exchange FLAGS COMMAND...
 # Prints the replies, which may be errors. Fails if the server does not answer or let it in.
-send() (
-    host=$1 port=$2
-    shift 2
-    replies=$(printf '%s\n' "$login" 'ping replies:' "$@" |
-        timeout "${PATIENCE:-2}" valkey-cli -h "$host" -p "$port" 2>&1) || exit 1
+exchange() (
+    flags=$1
+    shift
+    # shellcheck disable=SC2086 # No flag has a space.
+    replies=$(printf '%s\n' "$login" 'ping replies:' "$@" | timeout "${PATIENCE:-2}" valkey-cli $flags 2>&1) || exit 1
     case $replies in
     *replies:*) printf '%s\n' "${replies#*replies:}" | sed '1d; s/\r$//' ;;
     *NOAUTH*) exit 3 ;;
     *) exit 1 ;;
     esac
 )
-own() { send "$HOST" "$PORT" "$@"; }
+# Usage: send HOST PORT COMMAND...
+send() { flags="${TLS:+--tls --cacert $TLS/ca.crt} -h $1 -p $2" && shift 2 && exchange "$flags" "$@"; }
+own() { exchange "-s $socket" "$@"; }
 primary() { send "$PRIMARY_HOST" "$PRIMARY_PORT_VALKEY" "$@"; }
+
+is_alive() { valkey-cli -s $socket ping >/dev/null; }
+
+# Usage: check_protocol HOST PORT
+# A port serves either TLS or plaintext, so a rolling change of `tls` would split the members.
+check_protocol() {
+    set -- -h "$1" -p "$2"
+    [ -n "$TLS" ] || set -- --tls --insecure "$@"
+    case $(timeout 2 valkey-cli "$@" ping 2>&1) in
+    NOAUTH* | PONG) fail "a change of tls restarts all members at once: set updateStrategy=parallel, or revert it" ;;
+    esac
+}
+
+certificate_sum() { cksum "$TLS/tls.crt" "$TLS/ca.crt"; }
+
+# Part of a server's readiness check.
+load_renewed_certificate() {
+    [ -n "$TLS" ] || return 0
+    sum=$(certificate_sum)
+    [ "$sum" != "$(cat certificate.sum)" ] || return 0
+    reply=$(own "config set tls-cert-file $(quote "$PWD/$TLS/tls.crt")") || fail "the server does not answer"
+    [ "$reply" = OK ] || fail "cannot load the renewed certificate: $reply"
+    echo "$sum" >certificate.sum
+}
 
 # Whether a replica hears its primary, has all of its data, and has written them to disk.
 is_in_sync() {
@@ -33,7 +68,14 @@ is_in_sync() {
 }
 
 listener_settings() {
-    printf '%s\n' "bind $HOST" "port $PORT" "requirepass $password"
+    printf '%s\n' "bind $HOST" "unixsocket $socket" "requirepass $password"
+    if [ -n "$TLS" ]; then
+        printf '%s\n' 'port 0' "tls-port $PORT" 'tls-replication yes' 'tls-auth-clients no' \
+            "tls-cert-file $(quote "$PWD/$TLS/tls.crt")" "tls-key-file $(quote "$PWD/$TLS/tls.key")" \
+            "tls-ca-cert-file $(quote "$PWD/$TLS/ca.crt")"
+    else
+        echo "port $PORT"
+    fi
     has_acl_file || printf '%s\n' "user kelson $rights $(quote ">$INTERNAL")"
 }
 
@@ -52,7 +94,10 @@ server_settings() {
 
 # Usage: run_server SETTING...
 run_server() {
+    [ -z "$TLS" ] || certificate_sum >certificate.sum
     load_dump
+    # The path is relative, because an absolute one can be too long for a socket.
+    ln -sf data/$socket $socket
     size=${MAX_MEMORY%B}
     exec valkey-server - <<EOF
 $(server_settings)
@@ -62,6 +107,7 @@ appendonly yes
 appendfsync $APPEND_FSYNC
 include extra.conf
 dir data
+unixsocket $socket
 EOF
 }
 
@@ -78,7 +124,7 @@ load_dump() {
 # Usage: snapshot HOST PORT FILE
 snapshot() {
     umask 077
-    REDISCLI_AUTH=$PASSWORD valkey-cli -e -h "$1" -p "$2" --rdb "$3" >&2
+    cli ${TLS:+--tls --cacert "$TLS/ca.crt"} -e -h "$1" -p "$2" --rdb "$3" >&2
     valkey-check-rdb "$3" >&2
 }
 

@@ -7,23 +7,12 @@
 #   resumed       this run has taken the role of its predecessor, and has no claim yet
 #   promotable    this run has been in sync, so Sentinel may promote it
 export LC_ALL=C
-trap '' PIPE
 
-connect() {
-    exec 3<>"/dev/tcp/$HOST/$PORT"
-    printf '%s\n' "$login" >&3
-    read -rt 2 -u 3 && read -rt 2 -u 3
-}
-
-# It starts no process, because it runs four times a second.
-read_info() {
-    printf 'info replication\n' >&3 && read -rt 2 -u 3 && [[ $REPLY =~ ^\$([0-9]+) ]] &&
-        read -rt 2 -u 3 -N $((BASH_REMATCH[1] + 2)) info
-}
+read_info() { query 2 'info replication' 'echo end' && info=$answer && [[ $info == *role:* ]]; }
 
 read_state() {
     # Sentinel closes all connections when it changes a role.
-    read_info 2>/dev/null || { connect && read_info; } || fail "the server does not answer"
+    read_info 2>/dev/null || { connect -s "$socket" && read_info; } || fail "the server does not answer"
     case $info in
     *role:master*) state=master ;;
     *"master_host:$nobody"??master_port:1$'\r'*) state=idle ;;
@@ -70,12 +59,8 @@ introduce() {
 
 # Whether a majority of Sentinels reaches the primary, and none is replacing it.
 is_undisputed() {
-    local n replies
-    replies=$(
-        for n in 0 1 2; do PATIENCE=1 sentinel $n "sentinel master $NAME" 2>/dev/null | paste -sd ' ' & done
-        wait
-    )
-    [[ $replies != *failover_in_progress* ]] && (($(grep -cE ' flags master .* last-ping-sent [0-9]{1,2} ' <<<"$replies") >= 2))
+    ask_sentinels 3
+    [[ $states != *replacing* && $states == *reached*reached* ]]
 }
 
 # Returns whether nothing is left to do, like `join`.
@@ -114,7 +99,7 @@ join() {
     elif ((views == 1 && ${#blank[@]} == 2)); then
         introduce "$elected"
     elif ((views == 2)); then
-        if PATIENCE=1 is_master "$elected"; then target="$elected 6379"; fi
+        if is_master "$elected"; then target="$elected 6379"; fi
     elif ((${#blank[@]} == 3)) || [[ ! -f data/joined ]]; then
         if target=$(find_master); then
             target+=' 6379'
@@ -150,7 +135,7 @@ reconcile() {
     limit_lone_writes
 }
 
-connect
+trap disconnect EXIT
 seen='' due=0
 while read_state; do
     report

@@ -3,6 +3,8 @@
 set -eu
 # shellcheck source-path=SCRIPTDIR
 . ./common.sh
+# shellcheck source-path=SCRIPTDIR
+. ./sessions.sh
 
 zone=kelson-task.internal
 for part in ${KELSON_NAMESPACE//\// }; do zone=$part.$zone; done
@@ -49,34 +51,6 @@ monitor_settings() {
 }
 set_command() { echo "sentinel set $NAME $(monitor_settings | paste -sd ' ')"; }
 
-# Prints `N EPOCH PRIMARY` for a Sentinel, or only `N` if it monitors nothing yet.
-view_of() {
-    local reply
-    reply=$(PATIENCE=1 sentinel "$1" "sentinel master $NAME" "sentinel get-master-addr-by-name $NAME") || return 0
-    if [[ $reply =~ config-epoch.([0-9]+).*[[:space:]](valkey-.+).6379$ ]]; then
-        echo "$1 ${BASH_REMATCH[1]} ${BASH_REMATCH[2]}"
-    elif [[ $reply == *'No such'* ]]; then
-        echo "$1"
-    fi
-}
-
-# Sets `elected` and `epoch` to the newest view among the first N Sentinels that have one, `views`
-# to their number, and `blank` to the Sentinels without a view.
-ask_sentinels() {
-    local n number host
-    elected='' epoch=0 views=0 blank=()
-    while ((views < $1)) && read -r n number host; do
-        if [[ -z $host ]]; then
-            blank+=("$n")
-        elif ((views++ == 0 || number > epoch)); then
-            epoch=$number elected=$host
-        fi
-    done < <(
-        for n in 0 1 2; do view_of $n 2>/dev/null & done
-        wait
-    )
-}
-
 # Announces this member in the next epoch, as the leader of a failover does. Resetting the Sentinels
 # instead would let one that is down bring the old primary back.
 appoint_self() {
@@ -88,12 +62,14 @@ appoint_self() {
 }
 
 # Keeps the election state of the previous run, and drops its settings and any removed replica.
-run_sentinel() {
+configure_sentinel() {
     local key value host
     umask 077
     within 30 exists "$me" || fail "cannot resolve $me"
     {
         listener_settings
+        # The test would delay the restart after a crash by seconds.
+        echo 'crash-memcheck-enabled no'
         printf 'sentinel %s\n' 'resolve-hostnames yes' 'announce-hostnames yes' "announce-ip $me" 'announce-port 26379' \
             "myid $(sentinel_id "$ORDINAL")" 'sentinel-user kelson' "sentinel-pass $internal"
         if read -r _ _ _ host _ < <(grep -s '^sentinel monitor ' state/sentinel.conf) && exists "$host"; then
@@ -105,7 +81,25 @@ run_sentinel() {
     } >state/next.conf
     sync state/next.conf
     mv state/next.conf state/sentinel.conf
-    exec valkey-server "$PWD/state/sentinel.conf" --sentinel
+}
+
+run_sentinel() {
+    local command=(valkey-server "$PWD/state/sentinel.conf" --sentinel) is_renewed=''
+    trap 'is_renewed=yes' HUP
+    configure_sentinel
+    [[ $TLS ]] || exec "${command[@]}"
+    [[ $(valkey-server --version) == *v=9.0.* ]] || exec "${command[@]}" --tls-auto-reload-interval 2
+    # Sentinel 9.0 loads certificates only at a start. The three restart in turn, to keep a majority.
+    trap 'kill $!; wait; exit' TERM
+    while :; do
+        "${command[@]}" &
+        [[ $is_renewed ]] || wait $! || [[ $is_renewed ]]
+        [[ $is_renewed ]] || return 0
+        sleep $((ORDINAL * 2))
+        kill $!
+        until wait; do :; done
+        is_renewed=''
+    done
 }
 
 # Sentinel never drops a replica by itself. It finds the others again through a working primary.
@@ -121,32 +115,36 @@ forget_removed_replicas() {
 
 is_elected() { ask_sentinels 2 && [[ $elected == "$me" ]] && is_master "$me"; }
 is_deposed() { ask_sentinels 2 && [[ -n $elected && $elected != "$me" ]]; }
-has_offset() { (($(field "$me" slave_repl_offset) + 0 >= $1)); }
-is_preferred_by() { sentinel "$1" "sentinel replicas $NAME" | grep -A1 -x 'slave-priority' | grep -qx 1; }
+is_settled() { [[ $(own "sentinel master $NAME") != *failover_in_progress* ]]; }
+
+# These three use the current connection.
+ask() { query "${PATIENCE:-2}" "$1" 'ping end'; }
+has_offset() { ask 'info replication' && [[ $answer =~ slave_repl_offset:([0-9]+) ]] && ((BASH_REMATCH[1] >= $1)); }
+knows_preference() { ask "sentinel replicas $NAME" && [[ $answer == *$'slave-priority\n1\n'* ]]; }
 
 # The primary pauses writes until a replica has all of them, and stays the primary if none does.
 # The arguments are a condition for the Sentinel that leads this.
 start_failover() {
     local n
     for n in 0 1 2; do
-        [[ $(sentinel $n "sentinel ckquorum $NAME") == OK* ]] && within 3 "$@" $n &&
-            [[ $(sentinel $n "sentinel failover $NAME coordinated") == OK ]] && return
+        connect_to "sentinel-$n.$zone" 26379 && ask "sentinel ckquorum $NAME" && [[ $answer == *'OK '[23]' usable'* ]] &&
+            within 3 "$@" && ask "sentinel failover $NAME coordinated" && [[ $answer == @(OK|INPROG)* ]] && return
     done
     return 1
 }
 
 take_over() {
     local offset host
+    connect_to "$me" 6379
     offset=$(field "$elected" master_repl_offset)
     if [[ -z $offset ]] || ! within 3 has_offset "$offset"; then
         echo "$MEMBER does not keep up with the primary" >&2 && return 1
     fi
     for host in $(servers); do
-        [[ $(field "$host" slave_priority) != 1 ]] || server "$host" 'config set replica-priority 100' >/dev/null
+        [[ $host == @("$me"|"$elected") || $(field "$host" slave_priority) != 1 ]] || server "$host" 'config set replica-priority 100' >/dev/null
     done
     trap 'server "$me" "config set replica-priority 100" >/dev/null' EXIT
-    server "$me" 'config set replica-priority 1' >/dev/null
-    start_failover is_preferred_by && within 10 is_elected
+    ask 'config set replica-priority 1' && start_failover knows_preference && within 10 is_elected
 }
 
 switch_over() {
@@ -157,6 +155,18 @@ switch_over() {
     server "$me" 'replicaof no one'
     appoint_self
     within 15 is_elected
+}
+
+# Sentinel 9.0 crashes if the former primary exits during a coordinated failover, so this also waits
+# for one that has already demoted this server.
+hand_over() {
+    case $(own 'info replication') in
+    *master_failover_state:[wf]*) ;;
+    *role:master*state=online*) start_failover true || return 0 ;;
+    *master_host:valkey-*) ask_sentinels 2 && [[ $elected == "$me" ]] || return 0 ;;
+    *) return 0 ;;
+    esac
+    within 10 is_deposed
 }
 
 # Changes the passwords of all running members at once, so that a rolling restart splits nothing.
@@ -203,13 +213,20 @@ role)
     # shellcheck source-path=SCRIPTDIR
     . ./role.sh
     ;;
-ready) [[ -f claim ]] && own ping >/dev/null || { [[ -f promotable ]] && is_in_sync own; } || fail "it is neither the primary nor in sync" ;;
-alive) valkey-cli -h "$HOST" -p "$PORT" ping >/dev/null ;;
-hand-over) if [[ $(own 'info replication') == *role:master*state=online* ]] && start_failover true; then within 10 is_deposed; fi ;;
+ready)
+    load_renewed_certificate
+    [[ -f claim ]] && own ping >/dev/null || { [[ -f promotable ]] && is_in_sync own; } || fail "it is neither the primary nor in sync"
+    ;;
+alive) is_alive ;;
+hand-over) PATIENCE=2 hand_over ;;
+settle) within 6 is_settled ;;
 sentinel) run_sentinel ;;
 sentinel-ready) check_sentinel ;;
-switchover) switch_over ;;
-passwords) PATIENCE=10 apply_passwords ;;
+switchover) PATIENCE=4 switch_over ;;
+passwords)
+    [[ $2 == parallel ]] || check_protocol "primary.$zone" 6379
+    PATIENCE=10 apply_passwords
+    ;;
 dump) dump ;;
 backup) back_up_to_file ;;
 restore)

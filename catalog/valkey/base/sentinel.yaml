@@ -11,9 +11,12 @@ x-run: &run
     INTERNAL: {secretRef: "$(vars.name)-internal"}
     NAME: "$(vars.name)"
     FAIL_OVER_AFTER: "$(vars.failOverAfter)"
+    TLS: "$(vars.tls)"
+  certificate: {path: "$(vars.tls)"}
   files:
     - &common {path: common.sh, source: ./common.sh}
     - &script {path: sentinel.sh, source: ./sentinel.sh}
+    - &sessions {path: sessions.sh, source: ./sessions.sh}
     - &lock {path: valkey.lock, source: "./locks/valkey-$(vars.version).lock"}
   dependencies: [{client: conda, lockfile: valkey.lock, path: dist}]
 spec:
@@ -29,7 +32,14 @@ spec:
         args: [sentinel.sh, serve]
         sandbox: isolated
         env: {<<: *env, MAX_MEMORY: "$(vars.maxMemory)", APPEND_FSYNC: "$(vars.appendFsync)"}
-        files: [*common, *script, *lock, {path: role.sh, source: ./role.sh}, {path: extra.conf, content: "$(vars.config)\n"}]
+        files:
+          - *common
+          - *script
+          - *sessions
+          - *lock
+          - {path: cli.sh, source: ./cli.sh}
+          - {path: role.sh, source: ./role.sh}
+          - {path: extra.conf, content: "$(vars.config)\n"}
       resources: {cpus: $(vars.cpus), memory: $(vars.memory)}
       ports: [{name: valkey, servicePort: 6379}]
       volumes:
@@ -61,16 +71,18 @@ spec:
       group: valkey
       goal: finish
       run: {<<: *run, args: [sentinel.sh, switchover], sandbox: isolated}
-      resources: &small {cpus: 0.05, memory: 64Mi}
+      resources: &small {cpus: 0.1, memory: 64Mi}
     - name: sentinel
       group: sentinel
-      run: {<<: *run, args: [sentinel.sh, sentinel], sandbox: isolated}
-      resources: *small
+      run: {<<: *run, args: [sentinel.sh, sentinel], sandbox: isolated, certificate: {path: "$(vars.tls)", signal: SIGHUP}}
+      # A Sentinel that gets no CPU for 2 s distrusts its clock, and starts no failover for 30 s.
+      resources: {cpus: 0.25, memory: 64Mi}
       ports: [{name: sentinel, servicePort: 26379}]
       volumes: [{name: state, size: 1Mi, path: state}]
       readiness: {command: {command: bash, args: [sentinel.sh, sentinel-ready]}, interval: 5s, timeout: 5s}
       health: *alive
-      stop: {drain: 0s}
+      # It may be leading a failover.
+      stop: {drain: 0s, preStop: {command: bash, args: [sentinel.sh, settle]}}
       peers: ["sentinel:sentinel"]
       # `without` counts the servers too, so the Sentinels spread by following them.
       placement:
@@ -80,7 +92,7 @@ spec:
     - name: passwords
       group: sentinel
       goal: finish
-      run: {<<: *run, args: [sentinel.sh, passwords], sandbox: isolated}
+      run: {<<: *run, args: [sentinel.sh, passwords, "$(vars.updateStrategy)"], sandbox: isolated}
       resources: *small
   plans:
     # On kept volumes, no member is ready before the primary and two Sentinels run.
@@ -91,10 +103,11 @@ spec:
         - {name: sentinels, group: sentinel, tasks: [sentinel], strategy: parallel}
     - {name: recover, strategy: parallel, phases: *start}
     - name: update
+      strategy: $(vars.updateStrategy)
       phases:
         - {name: passwords, group: sentinel, only: [0], tasks: [passwords]}
-        - {name: servers, group: valkey, tasks: [server]}
-        - {name: sentinels, group: sentinel, tasks: [sentinel]}
+        - {name: servers, group: valkey, tasks: [server], strategy: $(vars.updateStrategy)}
+        - {name: sentinels, group: sentinel, tasks: [sentinel], strategy: $(vars.updateStrategy)}
     - name: backup
       parameters: [{name: FILE}]
       phases:

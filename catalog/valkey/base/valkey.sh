@@ -32,12 +32,15 @@ case "$1.$ROLE" in
 serve.primary) run_server ;;
 serve.follower)
     # The primary is updated last, so it may lack this user or have its previous password.
-    primary "acl setuser kelson $rights $(quote ">$INTERNAL")" 'config set repl-ping-replica-period 1' >/dev/null ||
+    primary "acl setuser kelson $rights $(quote ">$INTERNAL")" 'config set repl-ping-replica-period 1' >/dev/null || {
+        check_protocol "$PRIMARY_HOST" "$PRIMARY_PORT_VALKEY"
         fail "cannot log in to the primary; if both secrets have changed, rotate one at a time"
+    }
     run_server "replicaof $PRIMARY_HOST $PRIMARY_PORT_VALKEY"
     ;;
-ready.primary) own ping >/dev/null ;;
-ready.follower) is_in_sync own ;;
+ready.primary) load_renewed_certificate && own ping >/dev/null ;;
+ready.follower) load_renewed_certificate && is_in_sync own ;;
+alive.*) is_alive ;;
 catch-up.*) catch_up ;;
 dump.*) dump ;;
 backup.*) back_up_to_file ;;

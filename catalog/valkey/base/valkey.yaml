@@ -8,6 +8,8 @@ x-run: &run
   env: &env
     PASSWORD: {secretRef: "$(vars.name)-password"}
     INTERNAL: {secretRef: "$(vars.name)-internal"}
+    TLS: "$(vars.tls)"
+  certificate: {path: "$(vars.tls)"}
   files:
     - &common {path: common.sh, source: ./common.sh}
     - &script {path: valkey.sh, source: ./valkey.sh}
@@ -26,7 +28,7 @@ spec:
         <<: *run
         args: [valkey.sh, serve]
         env: {<<: *env, MAX_MEMORY: "$(vars.maxMemory)", APPEND_FSYNC: "$(vars.appendFsync)"}
-        files: [*common, *script, *lock, {path: extra.conf, content: "$(vars.config)\n"}]
+        files: [*common, *script, *lock, {path: cli.sh, source: ./cli.sh}, {path: extra.conf, content: "$(vars.config)\n"}]
       resources: {cpus: $(vars.cpus), memory: $(vars.memory)}
       ports: [{name: valkey, servicePort: 6379}]
       volumes:
@@ -39,6 +41,7 @@ spec:
             role: primary
             dump: {command: sh, args: [valkey.sh, dump], file: kelson-backup.rdb}
       readiness: {command: {command: sh, args: [valkey.sh, ready]}, interval: 2s}
+      health: {command: {command: sh, args: [valkey.sh, alive]}, timeout: 10s, failures: 6, grace: 5m}
       stop: {grace: 30s}
     - {name: backup, group: valkey, goal: finish, run: {<<: *run, args: [valkey.sh, backup]}}
     - name: restore
@@ -53,6 +56,9 @@ spec:
       run: {<<: *run, args: [valkey.sh, catch-up]}
       resources: {cpus: 0.05, memory: 64Mi}
   plans:
+    - name: update
+      phases:
+        - {name: servers, group: valkey, tasks: [server], strategy: $(vars.updateStrategy)}
     - name: recover
       phases:
         - {name: promote, group: valkey, promote: true, tasks: [server]}

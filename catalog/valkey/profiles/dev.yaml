@@ -14,5 +14,7 @@ spec:
     appendFsync: always
     failOverAfter: 10s
     config: ""
+    tls: require
+    updateStrategy: serial
     backupStore: ""
     backupSchedule: "@hourly"

@@ -2,7 +2,7 @@ apiVersion: kelson/v1
 kind: Overlay
 metadata: {name: production}
 spec:
-  bases: [../base/sentinel.yaml]
+  bases: [../base/sentinel.yaml, ../base/metrics.yaml]
   vars:
     name: valkey
     version: "9.1.0"
@@ -14,6 +14,8 @@ spec:
     appendFsync: always
     failOverAfter: 3s
     config: ""
+    tls: require
+    updateStrategy: serial
     backupStore: ""
     backupSchedule: "@hourly"
     spreadBy: zone

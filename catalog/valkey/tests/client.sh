@@ -4,7 +4,9 @@ set -eu
 PATH="$PWD/dist/bin:$PATH"
 zone=$(echo "$KELSON_NAMESPACE" | tr / '\n' | tac | paste -sd .)
 
-cli() { valkey-cli -h "primary.$NAME.$zone.kelson-task.internal" "$@"; }
+if [ "$1" = --tls ]; then TLS=require && shift; fi
+
+cli() { valkey-cli ${TLS:+--tls --cacert tls/ca.crt} -h "primary.$NAME.$zone.kelson-task.internal" "$@"; }
 expect() {
     echo "expected \"$1\", got \"$2\""
     test "$1" = "$2"
@@ -38,9 +40,11 @@ count)
     ;;
 stop) expect OK "$(cli set stop yes)" ;;
 primary) expect "$2" "$(cli config get replica-announce-ip | sed -n '2s/[.].*//p')" ;;
-read) expect "$(seq 100 | cksum)" "$(seq 100 | sed "s/.*/get $2:&/" | cli | cksum)" ;;
+read)
+    shift
+    for prefix; do expect "$(seq 100 | cksum)" "$(seq 100 | sed "s/.*/get $prefix:&/" | cli | cksum)"; done
+    ;;
 absent) expect "" "$(cli keys "$2:*")" ;;
-version) expect "valkey_version:$2" "$(cli info server | tr -d '\r' | grep valkey_version)" ;;
 anonymous)
     unset REDISCLI_AUTH
     expect "NOAUTH Authentication required." "$(cli ping)"

@@ -11,6 +11,8 @@ spec:
       NAME: "$(vars.name)"
       REPLICAS: "$(vars.replicas)"
       REDISCLI_AUTH: {secretRef: "$(vars.name)-password"}
+      TLS: "$(vars.tls)"
+    certificate: {path: tls}
     files:
       - {path: client.sh, source: ./client.sh}
       - {path: valkey.lock, source: "../base/locks/valkey-$(vars.version).lock"}

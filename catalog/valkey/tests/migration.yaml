@@ -6,7 +6,8 @@ spec:
   from: 1.0.0
   profile: production
   agents: 3
-  client: client.yaml
+  client: client-v1.yaml
+  timeout: 15m
   steps:
     - check: [write, first]
     - upgrade: {maxMemory: 500Mi}
@@ -25,6 +26,14 @@ spec:
     - check: [primary, valkey-1]
     - check: [write, third]
     - replace: {workload: "Stateful/$(vars.name)", subset: primary}
-    - check: [read, first]
-    - check: [read, second]
-    - check: [read, third]
+    - wait: {}
+    # A rolling change of `tls` stalls before a member stops.
+    - shell: |
+        set -e
+        kelson package upgrade "$KELSON_PACKAGE_NAME" --set tls=require
+        until kelson logs "$KELSON_PACKAGE_NAME.100" --previous 2>&1 | grep "all members at once"; do sleep 1; done
+    - check: [write, fourth]
+    - upgrade: {updateStrategy: parallel}
+    - upgrade: {updateStrategy: serial}
+    - check: [--tls, read, first, second, third, fourth]
+    - check: [--tls, write, fifth]

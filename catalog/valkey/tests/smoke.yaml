@@ -7,5 +7,6 @@ spec:
   steps:
     - check: [anonymous]
     - check: [write, first]
+    - shell: kelson exec "$KELSON_PACKAGE_NAME" -- sh cli.sh get first:7 | grep -x 7
     - kill: {workload: "Stateful/$(vars.name)", subset: primary}
     - check: [read, first]

@@ -1,34 +1,28 @@
 apiVersion: kelson/v1
 kind: PackageTest
-metadata: {name: failover}
+metadata: {name: operations}
 spec:
   format: 2
   profile: production
   agents: 3
   namespace: shop/eu
-  set: {version: "9.0.3"}
   client: client.yaml
+  timeout: 15m
   steps:
     - check: [write, first]
     - plan: {workload: "Stateful/$(vars.name)", name: backup, parameters: {FILE: "${SCRATCH}/dump.rdb"}}
     - check: [write, second]
-    - replace: {workload: "Stateful/$(vars.name)", subset: primary}
-    - check: [read, second]
-    - wait: {}
+    # The drill rotates it under 9.0, whose Sentinels reload differently.
+    - shell: kelson workload-ca rotate --wait
     - start: [count]
     - shell: >-
-        kelson framework call stateful promote "{\"name\": \"$KELSON_PACKAGE_NAME\", \"member\": \"valkey-0\"}"
+        kelson framework call stateful promote "{\"name\": \"$KELSON_PACKAGE_NAME\", \"member\": \"valkey-2\"}"
     - wait: {}
-    - check: [primary, valkey-0]
-    - upgrade: {version: "9.1.0"}
+    - check: [primary, valkey-2]
     - check: [stop]
     - finish: {}
-    - check: [version, "9.1.0"]
-    - check: [read, second]
     - plan: {workload: "Stateful/$(vars.name)", name: restore, parameters: {FILE: "${SCRATCH}/dump.rdb"}}
-    - check: [read, first]
     - check: [absent, second]
     - check: [write, third]
     - reinstall: {}
-    - check: [read, first]
-    - check: [read, third]
+    - check: [read, first, third]

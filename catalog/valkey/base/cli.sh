@@ -1,0 +1,7 @@
+#!/bin/sh
+# valkey-cli for `kelson exec`, logged in to this task's server.
+set -eu
+# shellcheck source-path=SCRIPTDIR
+. ./common.sh
+
+cli -s "$socket" "$@"
