@@ -2,7 +2,7 @@ apiVersion: kelson/v1
 kind: Package
 metadata: {name: yarn}
 spec:
-  version: 1.0.0
+  version: 2.0.0
   description: Hadoop's resource manager, which runs MapReduce jobs on HDFS.
   homepage: https://hadoop.apache.org
   license: Apache-2.0
@@ -29,13 +29,17 @@ spec:
       description: Memory limit of the ResourceManager and of the history server, in Mi or Gi. The heap gets half.
     disk: {type: bytes, description: "Size of each NodeManager's volume, for containers' files and shuffle data."}
     jvmOptions: {type: string, description: "JVM flags of servers and MapReduce containers, separated by spaces."}
+    restSubmissions: {type: boolean, description: "Accepts applications over HTTP, without authentication. Hadoop's own clients use RPC."}
     config:
       type: string
       description: Further YARN, capacity scheduler and MapReduce properties, one per line, such as `mapreduce.job.reduces=4`.
   dependencies:
     - {package: hdfs, option: hdfs}
+  upgrades:
+    - before: 2.0.0
+      set: {restSubmissions: true}
+      note: This instance keeps accepting applications over HTTP. To stop that, use --set restSubmissions=false.
   requires:
-    - {attribute: runtime.java, like: "17|21", fix: install a Java 17 runtime and restart the agent}
     - {attribute: isolation.volumes, like: bind, fix: "run an agent as root, because YARN's containers open ports that a rootless task cannot publish"}
   connect:
     - {label: ResourceManager UI, workload: "Stateful/$(vars.name)", port: http}

@@ -10,11 +10,10 @@ manager=manager-0.$NAME.$zone.kelson-task.internal
 history_server=history-0.$NAME.$zone.kelson-task.internal
 yarn=org.apache.hadoop.yarn
 
-# Containers inherit these three.
+# Containers inherit these.
 export HADOOP_CONF_DIR=$PWD/conf HADOOP_JARS="$PWD/dist/*"
 [[ -d dist ]] || HADOOP_JARS=$(hadoop classpath)
-JAVA_HOME=$(dirname "$(dirname "$(readlink -f "$(command -v java)")")")
-export JAVA_HOME
+export JAVA_HOME=$PWD/java/lib/jvm PATH=$PWD/java/bin:$PATH
 
 in_mib() { if [[ $1 == *Mi ]]; then echo "${1%Mi}"; else echo $((${1%Gi} * 1024)); fi; }
 
@@ -62,6 +61,13 @@ yarn.resourcemanager.store.class=$yarn.server.resourcemanager.recovery.FileSyste
 yarn.resourcemanager.fs.state-store.uri=hdfs://$HDFS$home/state
 yarn.resourcemanager.connect.retry-interval.ms=2000
 yarn.nm.liveness-monitor.expiry-interval-ms=60000
+# A restarted ResourceManager does not know a lost node, and only misses its application masters.
+yarn.am.liveness-monitor.expiry-interval-ms=120000
+# An application master reruns a lost node's task only after it has given up on stopping it.
+yarn.client.nodemanager-connect.max-wait-ms=30000
+# A rolling update can stop an application master on one NodeManager after another.
+yarn.resourcemanager.am.max-attempts=5
+yarn.webapp.enable-rest-app-submissions=$REST_SUBMISSIONS
 yarn.scheduler.include-port-in-node-name=true
 yarn.scheduler.minimum-allocation-mb=128
 yarn.scheduler.maximum-allocation-mb=$pool
@@ -87,6 +93,7 @@ mapreduce.jobhistory.webapp.address=$history_server:19888
 yarn.app.mapreduce.am.staging-dir=$home/staging
 yarn.app.mapreduce.am.resource.mb=$container
 yarn.app.mapreduce.am.command-opts=-Xmx$((container / 2))m $JVM_OPTIONS
+mapreduce.am.max-attempts=5
 mapreduce.map.memory.mb=$container
 mapreduce.reduce.memory.mb=$container
 mapreduce.job.heap.memory-mb.ratio=0.6

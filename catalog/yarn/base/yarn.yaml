@@ -13,7 +13,10 @@ x-run: &run
     - {path: log4j.properties, source: ./log4j.properties}
     - {path: extra.properties, content: "$(vars.config)\n"}
     - {path: yarn.lock, source: "./locks/yarn-$(vars.version).lock"}
-  dependencies: [{client: maven, lockfile: yarn.lock, path: dist}]
+    - {path: java.lock, source: ./locks/java.lock}
+  dependencies:
+    - {client: conda, lockfile: java.lock, path: java}
+    - {client: maven, lockfile: yarn.lock, path: dist}
   rlimits: {nofile: 65536}
   env:
     NAME: "$(vars.name)"
@@ -22,6 +25,8 @@ x-run: &run
     CONTAINER_MEMORY: "$(vars.containerMemory)"
     MANAGER_MEMORY: "$(vars.managerMemory)"
     JVM_OPTIONS: "$(vars.jvmOptions)"
+    REST_SUBMISSIONS: "$(vars.restSubmissions)"
+x-health: &health {grace: 30m, timeout: 10s, failures: 12}
 spec:
   groups:
     - {name: manager, count: 1}
@@ -40,6 +45,7 @@ spec:
         - {name: admin, servicePort: 8033}
         - {name: http, servicePort: 8088}
       readiness: {tcp: {port: client}}
+      health: {<<: *health, http: {port: http, path: "/jmx?qry=java.lang:type=Compilation"}}
     - name: historyserver
       group: history
       run: {<<: *run, args: [yarn.sh, historyserver]}
@@ -49,6 +55,7 @@ spec:
         - {name: history-admin}
         - {name: history-http, servicePort: 19888}
       readiness: {tcp: {port: history}}
+      health: {<<: *health, http: {port: history-http, path: "/jmx?qry=java.lang:type=Compilation"}}
     - name: nodemanager
       group: node
       run: {<<: *run, args: [yarn.sh, nodemanager]}
@@ -56,6 +63,7 @@ spec:
       ports: [{name: node}, {name: localizer}, {name: shuffle}, {name: node-http}]
       volumes: [{name: scratch, size: $(vars.disk), path: data}]
       readiness: {tcp: {port: node-http}}
+      health: {<<: *health, http: {port: node-http, path: "/jmx?qry=java.lang:type=Compilation"}}
   plans:
     - name: deploy
       strategy: parallel

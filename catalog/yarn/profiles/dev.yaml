@@ -14,4 +14,5 @@ spec:
     managerMemory: 640Mi
     disk: 1Gi
     jvmOptions: -XX:TieredStopAtLevel=1 -XX:+UseSerialGC
+    restSubmissions: false
     config: ""

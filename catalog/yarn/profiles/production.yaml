@@ -1,7 +1,6 @@
 apiVersion: kelson/v1
 kind: Overlay
 metadata: {name: production}
-x-java: &java {attribute: runtime.java, like: "17|21"}
 spec:
   bases: [dev.yaml]
   vars:
@@ -18,9 +17,7 @@ spec:
         spec:
           minHealthyTime: 5s
           tasks:
-            - {name: resourcemanager, placement: {constraints: [*java]}}
-            - {name: historyserver, placement: {constraints: [*java]}}
             - name: nodemanager
               placement:
-                constraints: [{attribute: machine, unique: true}, {attribute: isolation.volumes, is: bind}, *java]
+                constraints: [{attribute: machine, unique: true}, {attribute: isolation.volumes, is: bind}]
                 preferences: [{attribute: zone, without: "Stateful/$(vars.name)"}]

@@ -11,11 +11,25 @@ import org.apache.hadoop.mapreduce.Reducer;
 import org.apache.hadoop.mapreduce.lib.input.FileInputFormat;
 import org.apache.hadoop.mapreduce.lib.output.FileOutputFormat;
 
-/** Usage: WordCount NAME REDUCERS. Counts the words in /NAME/in, and writes /NAME/out. */
+/**
+ * Usage: WordCount NAME. Submits a job that counts the words in /NAME/in, and writes /NAME/out. Its
+ * mapper creates /NAME/started, and waits for /NAME/released.
+ */
 public final class WordCount {
     private WordCount() {}
 
     public static final class Split extends Mapper<LongWritable, Text, Text, LongWritable> {
+        @Override
+        protected void setup(Context task) throws IOException, InterruptedException {
+            Path home = new Path("/" + task.getJobName());
+            var files = home.getFileSystem(task.getConfiguration());
+            files.mkdirs(new Path(home, "started"));
+            while (!files.exists(new Path(home, "released"))) {
+                task.progress();
+                Thread.sleep(1000);
+            }
+        }
+
         @Override
         protected void map(LongWritable offset, Text line, Context output)
                 throws IOException, InterruptedException {
@@ -44,11 +58,10 @@ public final class WordCount {
         job.setJarByClass(WordCount.class);
         job.setMapperClass(Split.class);
         job.setReducerClass(Add.class);
-        job.setNumReduceTasks(Integer.parseInt(arguments[1]));
         job.setOutputKeyClass(Text.class);
         job.setOutputValueClass(LongWritable.class);
         FileInputFormat.setInputPaths(job, new Path("/" + name + "/in"));
         FileOutputFormat.setOutputPath(job, new Path("/" + name + "/out"));
-        System.exit(job.waitForCompletion(true) ? 0 : 1);
+        job.submit();
     }
 }

@@ -5,6 +5,7 @@ import os
 import random
 import subprocess
 import sys
+import time
 from collections import Counter
 from pathlib import Path
 from urllib.error import HTTPError
@@ -41,38 +42,59 @@ def manager(path):
 
 
 def build_jar():
-    jar = Path(os.environ["SCRATCH"], "word-count.jar")
-    if not jar.exists():
-        jars = ":".join(map(str, Path("dist").glob("hadoop-*.jar")))
-        javac = ["javac", *(f"-J{it}" for it in QUICK_START), "-cp", jars]
-        subprocess.run([*javac, "WordCount.java"], check=True)
-        with ZipFile(jar, "w") as archive:
-            for file in Path().glob("*.class"):
-                archive.write(file)
-    return jar
+    jars = ":".join(map(str, Path("dist").glob("hadoop-*.jar")))
+    javac = ["java/bin/javac", *(f"-J{it}" for it in QUICK_START), "--release", "17", "-cp", jars]
+    subprocess.run([*javac, "WordCount.java"], check=True)
+    with ZipFile("word-count.jar", "w") as archive:
+        for file in Path().glob("*.class"):
+            archive.write(file)
+    return archive.filename
 
 
-def count(job, reducers):
-    expected = Counter()
-    for part in range(2):
-        words = [f"word{random.randrange(500)}" for _ in range(10_000)]
-        expected.update(words)
-        text = "\n".join(" ".join(words[at : at + 10]) for at in range(0, len(words), 10))
-        target = json.loads(webhdfs(f"/{job}/in/{part}", "op=CREATE&noredirect=true", "PUT"))
-        fetch(target["Location"], "PUT", text.encode())
-    java = ["java", "-cp", f"conf:{build_jar()}:dist/*", "-Xmx128m", *QUICK_START]
-    subprocess.run([*java, "WordCount", job, reducers], check=True)
-    parts = [webhdfs(f"/{job}/out/part-r-{it:05}", "op=OPEN") for it in range(int(reducers))]
-    pairs = sorted(line.split() for part in parts for line in part.splitlines())
-    assert all(parts) and pairs == sorted([word, str(it)] for word, it in expected.items()), pairs
-    succeeded(job)
+def words_of(job):
+    return random.Random(job).choices([f"word{it}" for it in range(500)], k=10_000)
+
+
+def has_succeeded(job):
+    """Asks the ResourceManager, so a job that ran in the client does not count."""
+    [application] = [it for it in manager("apps")["apps"]["app"] if it["name"] == job]
+    assert application["finalStatus"] in ("UNDEFINED", "SUCCEEDED"), application
+    return application["state"] == "FINISHED"
+
+
+def submit(job):
+    """Leaves the job running in its map phase."""
+    target = json.loads(webhdfs(f"/{job}/in/words", "op=CREATE&noredirect=true", "PUT"))
+    fetch(target["Location"], "PUT", " ".join(words_of(job)).encode())
+    java = ["java/bin/java", "-cp", f"conf:{build_jar()}:dist/*", "-Xmx128m", *QUICK_START]
+    subprocess.run([*java, "WordCount", job], check=True)
+    while '"started"' not in webhdfs(f"/{job}", "op=LISTSTATUS"):
+        assert not has_succeeded(job)
+        time.sleep(2)
+
+
+def complete(job):
+    webhdfs(f"/{job}/released", "op=MKDIRS", "PUT")
+    while not has_succeeded(job):
+        time.sleep(2)
+    expected = Counter(words_of(job))
+    pairs = [it.split() for it in webhdfs(f"/{job}/out/part-r-00000", "op=OPEN").splitlines()]
+    assert pairs == sorted([word, str(it)] for word, it in expected.items()), pairs
     print(f"{expected.total()} words were counted correctly")
 
 
-def succeeded(*jobs):
-    """The ResourceManager has a record of these jobs, so they did not run in the client."""
-    results = {it["name"]: it["finalStatus"] for it in manager("apps")["apps"]["app"]}
-    assert results.items() >= {it: "SUCCEEDED" for it in jobs}.items(), results
+def rest_submission(expected):
+    status = 200
+    try:
+        fetch(f"http://{NAME}:8088/ws/v1/cluster/apps/new-application?user.name=test", "POST", b"")
+    except HTTPError as error:
+        status = error.code
+    assert status == int(expected), status
+
+
+def nodes(count):
+    while manager("metrics")["clusterMetrics"]["activeNodes"] != int(count):
+        time.sleep(2)
 
 
 if __name__ == "__main__":

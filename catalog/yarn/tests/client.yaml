@@ -4,7 +4,7 @@ metadata: {name: client}
 spec:
   retries: 0
   run:
-    command: python3
+    command: python/bin/python3
     args: [-u, client.py]
     dns: cluster
     env: {NAME: "$(vars.name)", HDFS: "$(vars.hdfs)"}
@@ -21,5 +21,10 @@ spec:
       - path: conf/mapred-site.xml
         content: <configuration><include href="http://$(vars.name):8088/logs/mapred-site.xml"/></configuration>
       - {path: yarn.lock, source: "../base/locks/yarn-$(vars.version).lock"}
-    dependencies: [{client: maven, lockfile: yarn.lock, path: dist}]
+      - {path: java.lock, source: ../base/locks/java.lock}
+      - {path: python.lock, source: ./python.lock}
+    dependencies:
+      - {client: conda, lockfile: java.lock, path: java}
+      - {client: conda, lockfile: python.lock, path: python}
+      - {client: maven, lockfile: yarn.lock, path: dist}
   resources: {memory: 512Mi}

@@ -4,7 +4,8 @@ metadata: {name: smoke}
 spec:
   format: 2
   client: client.yaml
-  timeout: 8m
+  timeout: 15m
   steps:
-    - check: [count, first, "1"]
-    - shell: kelson exec "$KELSON_PACKAGE_NAME.100" -- bash yarn.sh application -list -appStates FINISHED | grep SUCCEEDED
+    - check: [rest_submission, "403"]
+    - check: [nodes, "1"]
+    - shell: kelson exec "$KELSON_PACKAGE_NAME.100" -- bash yarn.sh node -list | grep RUNNING
