@@ -1,51 +1,149 @@
 #!/usr/bin/env bash
-# Usage: kafka.sh serve | ready | drain | verify | finalize VERSION | tool CLASS [ARGUMENT...]
+# Usage: kafka.sh tool CLASS [ARGUMENT...]
+# The manifest calls the other commands.
 set -euo pipefail
 
 # The namespace shop/eu is eu.shop in DNS.
-domain=kelson-task.internal
-for label in ${KELSON_NAMESPACE//\// }; do domain=$label.$domain; done
-domain=$NAME.$domain
+workload=
+for label in ${KELSON_NAMESPACE//\// }; do workload=.$label$workload; done
+workload=$NAME$workload
+domain=$workload.kelson-task.internal
 
 libs=dist
 [[ -d $libs ]] || libs=/opt/kafka/libs
-java=(java -cp "$libs/*" -Dlog4j2.configurationFile=log4j2.properties -Dsun.net.inetaddr.negative.ttl=0)
-short_lived=("${java[@]}" -Xmx128m -XX:TieredStopAtLevel=1 -XX:+UseSerialGC -Dlog.level=WARN)
-bootstrap=(--bootstrap-server "broker.$domain:9094")
+class_path="data/classes:$libs/*:exporter/*"
+java=(java/bin/java -cp "$class_path" -Dlog4j2.configurationFile=log4j2.properties -Dsun.net.inetaddr.negative.ttl=0)
+short_lived=(-Xmx128m -XX:TieredStopAtLevel=1 -XX:+UseSerialGC -Dlog.level=WARN)
+
+# Members dial the first controller listener, and accept on all.
+case $SECURITY in
+'') controller_listeners=CONTROLLER ;;
+accept) controller_listeners=CONTROLLER,QUORUM ;;
+prefer) controller_listeners=QUORUM,CONTROLLER ;;
+*) controller_listeners=QUORUM ;;
+esac
+if [[ $controller_listeners == QUORUM* ]]; then
+    peer_protocol=SSL peer_listener=REPLICATION peer_port=9091 quorum_port=9090
+else
+    peer_protocol=PLAINTEXT peer_listener=INTERNAL peer_port=9094 quorum_port=9093
+fi
+copies=$((BROKERS < 3 ? BROKERS : 3))
+if ((CONTROLLERS > 0)); then voter_group=controller voters=$CONTROLLERS; else voter_group=broker voters=$copies; fi
 
 fail() { echo "$*" >&2 && exit 1; }
 
+is_voter() { [[ $MEMBER == "$voter_group"-* ]] && ((ORDINAL < voters)); }
+
+# Prints a check's reply, or the error.
+check() { # SUBSET PATH
+    (
+        export LC_ALL=C
+        exec 3<>"/dev/tcp/$1.$domain/9404" && printf 'GET %s HTTP/1.0\r\n\r\n' "$2" >&3 &&
+            timeout 20 sed '1,/^\r$/d' <&3
+    ) 2>&1 || true
+}
+
+# The option's value is also the certificate's directory.
+key_stores() {
+    [[ -z $SECURITY ]] || printf '%s\n' ssl.{key,trust}store.type=PEM \
+        "ssl.keystore.location=$SECURITY/combined.pem" "ssl.truststore.location=$SECURITY/ca.crt"
+}
+
+write_admin_properties() {
+    printf '%s\n' "bootstrap.servers=broker.$domain:$peer_port" "security.protocol=$peer_protocol" \
+        "$(key_stores)" >"admin.$$"
+    mv "admin.$$" admin.properties
+}
+
 tool() {
     local class=org.apache.kafka.tools.$1
+    local connection=(--bootstrap-server "broker.$domain:$peer_port" --command-config admin.properties)
+    write_admin_properties
     # Releases differ in which tools are still in the server's jar.
     if grep -qF "kafka/admin/$1.class" "$libs"/kafka_2*.jar; then class=kafka.admin.$1; fi
     case $1 in
-    ClusterTool) "${short_lived[@]}" "$class" "${@:2}" "${bootstrap[@]}" ;; # Its subcommand comes first.
-    *) "${short_lived[@]}" "$class" "${bootstrap[@]}" "${@:2}" ;;
+    ClusterTool) "${java[@]}" "${short_lived[@]}" "$class" "${@:2}" "${connection[@]}" ;; # Its subcommand comes first.
+    *) "${java[@]}" "${short_lived[@]}" "$class" "${connection[@]}" "${@:2}" ;;
     esac
 }
 
-# Controllers address each other by member name, which survives a change of node or host port.
+operation() {
+    write_admin_properties
+    "${java[@]}" "${short_lived[@]}" Operations.java "$@"
+}
+
+listen() { # NAME PORT ADVERTISED
+    bound+=,$1://$HOST:$2
+    advertised+=,$1://$3
+}
+
+# Members address each other by name, which survives a change of node or host port.
+listeners() {
+    local bound='' advertised='' self=$MEMBER.$domain node=$KELSON_HOST_ADDRESS clients=PLAINTEXT
+    [[ $SECURITY != require ]] || clients=SASL_SSL
+    # The certificate has the node's IP address, but not its name.
+    if [[ -n $SECURITY && $node == *[a-z]* && $node != *:* ]]; then read -r node _ < <(getent ahostsv4 "$node"); fi
+    if [[ $MEMBER == broker-* ]]; then
+        listen CLIENT "$PORT_KAFKA" "$node:$KELSON_HOST_PORT_KAFKA"
+        listen INTERNAL "$PORT_INTERNAL" "$self:9094"
+        if [[ -n $SECURITY ]]; then
+            listen SECURE "$PORT_SECURE" "$node:$KELSON_HOST_PORT_SECURE"
+            listen REPLICATION "$PORT_REPLICATION" "$self:9091"
+        fi
+        ((OUTSIDE_PORT == 0)) ||
+            listen OUTSIDE "$PORT_OUTSIDE" "${OUTSIDE_HOST:-$workload.kelson.internal}:$((OUTSIDE_PORT + ORDINAL))"
+        echo "inter.broker.listener.name=$peer_listener"
+    fi
+    if is_voter; then
+        [[ $SECURITY == require ]] || listen CONTROLLER "$PORT_CONTROLLER" "$self:9093"
+        [[ -z $SECURITY ]] || listen QUORUM "$PORT_QUORUM" "$self:9090"
+    fi
+    cat <<END
+listeners=${bound#,}
+advertised.listeners=${advertised#,}
+controller.listener.names=$controller_listeners
+listener.security.protocol.map=CLIENT:$clients,INTERNAL:$clients,OUTSIDE:$clients,SECURE:SASL_SSL,\
+REPLICATION:SSL,QUORUM:SSL,CONTROLLER:PLAINTEXT
+END
+}
+
+security() {
+    key_stores
+    [[ $SECURITY != require ]] || echo authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer
+    cat <<END
+ssl.engine.factory.class=Server\$ReloadingTls
+listener.name.replication.ssl.client.auth=required
+listener.name.quorum.ssl.client.auth=required
+# The CA issues to all workloads. Without a default rule, Kafka disconnects the others.
+ssl.principal.mapping.rules=RULE:^CN=${workload//./[.]}\$/admin/
+sasl.enabled.mechanisms=PLAIN,SCRAM-SHA-512
+super.users=User:admin
+END
+}
+
+logins() {
+    local escaped=${PASSWORD//\\/\\\\}
+    escaped=${escaped//\"/\\\"}
+    echo "KafkaServer {
+        org.apache.kafka.common.security.plain.PlainLoginModule required user_admin=\"${escaped//$'\n'/\\n}\";
+        org.apache.kafka.common.security.scram.ScramLoginModule required;
+    };"
+}
+
 properties() {
-    local copies=$((BROKERS < 3 ? BROKERS : 3)) self=$MEMBER.$domain quorum='' index
-    local roles=broker listeners=CLIENT://$HOST:$PORT_KAFKA,INTERNAL://$HOST:$PORT_INTERNAL
-    local advertised=CLIENT://$KELSON_HOST_ADDRESS:$KELSON_HOST_PORT_KAFKA,INTERNAL://$self:9094
-    for ((index = 0; index < copies; index++)); do quorum+=,broker-$index.$domain:9093; done
-    if ((ORDINAL < 3)); then
-        roles+=,controller
-        listeners+=,CONTROLLER://$HOST:$PORT_CONTROLLER
-        advertised+=,CONTROLLER://$self:9093
+    local roles=${MEMBER%-*} quorum='' index
+    for ((index = 0; index < voters; index++)); do quorum+=,$voter_group-$index.$domain:$quorum_port; done
+    if is_voter; then
+        [[ $roles == controller ]] || roles+=,controller
         # Also replaces this member's earlier voter, if that had another volume.
         echo controller.quorum.auto.join.enable=true
     fi
+    listeners
+    [[ -z $SECURITY ]] || security
+    [[ -z ${KELSON_ZONE:-} ]] || echo "broker.rack=$KELSON_ZONE"
     cat - extra.properties <<END
-node.id=$ORDINAL
+node.id=$KELSON_SLOT
 process.roles=$roles
-listeners=$listeners
-advertised.listeners=$advertised
-listener.security.protocol.map=CLIENT:PLAINTEXT,INTERNAL:PLAINTEXT,CONTROLLER:PLAINTEXT
-inter.broker.listener.name=INTERNAL
-controller.listener.names=CONTROLLER
 controller.quorum.bootstrap.servers=${quorum#,}
 # Cordoning has no effect on a relative path.
 log.dirs=$PWD/data/log
@@ -59,131 +157,108 @@ min.insync.replicas=2
 END
 }
 
+# Hard links keep the segments that compaction or retention removes during the backup.
+snapshot() {
+    local entry attempt
+    drop_snapshot
+    mkdir data/partial
+    for entry in data/log/*; do
+        for attempt in {1..10}; do
+            if [[ ! -e $entry ]] || cp -al "$entry" data/partial/; then break; fi
+            ((attempt < 10)) || fail "cannot link $entry"
+            rm -rf "data/partial/${entry##*/}"
+        done
+    done
+    mv data/partial data/snapshot
+}
+
+drop_snapshot() {
+    rm -rf data/partial
+    if [[ -d data/snapshot ]]; then mv data/snapshot data/partial && rm -rf data/partial; fi
+}
+
+load_backup() {
+    if [[ -d data/snapshot ]]; then rm -rf data/log && mv data/snapshot data/log; fi
+    # Kafka then checks every segment, and rebuilds its indexes.
+    rm -f data/log/{recovery-point-offset-checkpoint,cleaner-offset-checkpoint,.kafka_cleanshutdown}
+    if ! is_voter; then
+        rm -rf data/log/__cluster_metadata-0
+    elif [[ $(check "$voter_group" /quorum) == ok ]]; then
+        # With an old log, it could help to elect a leader that lacks committed records.
+        echo "joining as a new voter, because the other controllers have a quorum" >&2
+        sed -i '/^directory\.id=/d' data/log/meta.properties
+        rm -rf data/log/__cluster_metadata-0
+    fi
+    sync -f data/
+}
+
+prepare_volume() {
+    # Backups include `controllers` and exclude `original`. Volumes of package 1.0.0 have neither.
+    if [[ -s data/controllers && ! -f data/original ]]; then load_backup; fi
+    touch data/original
+    drop_snapshot
+    if [[ ! -s data/controllers ]]; then
+        if [[ -d data/log ]]; then echo 0; else echo "$CONTROLLERS"; fi >data/controllers
+    fi
+    sync data/controllers data/
+    # Under another quorum, a broker would delete its partitions as strays.
+    [[ $(<data/controllers) == "$CONTROLLERS" ]] ||
+        fail "this volume needs controllers=$(<data/controllers), not $CONTROLLERS: reinstall with that value"
+}
+
+compile() {
+    ! cat Server.java ./*.lock | cmp -s - data/classes/sources || return 0
+    rm -rf data/classes
+    java/bin/javac "${short_lived[@]/#/-J}" -proc:none -cp "$class_path" -d data/classes Server.java
+    sync data/classes/*
+    cat Server.java ./*.lock >data/classes/sources
+}
+
 serve() {
-    local heap=${MEMORY%[MG]i} quorum=--no-initial-controllers id options
+    local heap=${MEMORY%[MG]i} quorum=--no-initial-controllers id options format=()
     [[ $MEMORY == *Mi ]] || heap=$((heap * 1024))
     heap=$((heap < 12288 ? heap / 2 : 6144))
+    prepare_volume
     properties >server.properties
+    write_admin_properties
+    if [[ -n $SECURITY && $MEMBER == broker-* ]]; then
+        (umask 077 && logins >jaas.conf)
+        java+=(-Djava.security.auth.login.config=jaas.conf)
+    fi
     if [[ ! -f data/log/meta.properties ]]; then
-        if [[ -f data/creates-quorum ]] || ((BROKERS == 1)); then quorum=--standalone; fi
+        if [[ $MEMBER == "$voter_group-0" && (-f data/creates-quorum || $voters == 1) ]]; then quorum=--standalone; fi
         id=$(md5sum <<<"$domain")
-        "${short_lived[@]}" kafka.tools.StorageTool format --config server.properties \
-            --cluster-id "${id:0:21}A" "$quorum"
+        format=(format --config server.properties --cluster-id "${id:0:21}A" "$quorum")
     fi
-    rm -f data/creates-quorum
+    compile
     read -ra options <<<"$JVM_OPTIONS"
-    exec "${java[@]}" "-Xms${heap}m" "-Xmx${heap}m" -XX:+ExitOnOutOfMemoryError "${options[@]}" \
-        kafka.Kafka server.properties
+    exec "${java[@]}" "-Xms${heap}m" "-Xmx${heap}m" -XX:+ExitOnOutOfMemoryError "${options[@]}" Server "${format[@]}"
 }
 
-# A broker must catch up once after its start. Later, a reassignment would make every receiving
-# broker unready, and take the bootstrap address down.
-ready() {
-    local a b c d caught_up=0
-    [[ ! -f caught-up ]] || caught_up=1
-    exec 3<>"/dev/tcp/$HOST/$PORT_KAFKA"
-    # Length 14, Metadata version 1, correlation ID 0, no client ID, all topics.
-    printf '\0\0\0\16\0\3\0\1\0\0\0\0\377\377\377\377\377\377' >&3
-    read -r a b c d < <(dd bs=1 count=4 <&3 2>/dev/null | od -An -tu1)
-    head -c $((a << 24 | b << 16 | c << 8 | d)) <&3 | od -An -v -tu1 |
-        awk -v "id=$ORDINAL" -v "caught_up=$caught_up" -f in-sync.awk
-    touch caught-up
-}
-
-# Fails with the advice $2 if a broker with an ID of $1 or more has a replica.
-check_replicas() {
-    local stranded
-    stranded=$(tool TopicCommand --describe | awk -v "count=$1" '
-        $1 == "Topic:" && $3 == "Partition:" {
-            for (field = 5; field < NF && $field != "Replicas:"; field++) continue
-            for (left = split($(field + 1), ids, ","); left > 0; left--)
-                if (ids[left] + 0 >= count) { printf " %s-%s", $2, $4; break }
-        }')
-    [[ -z $stranded ]] || fail "partitions with replicas on broker $1 or higher:$stranded"$'\n'"$2"
-}
-
-# Prints the controller's error code for a topic with $1 replicas, without creating the topic.
-probe_placement() {
-    {
-        # Length 47, CreateTopics version 2, correlation ID 0, no client ID, one topic, one partition.
-        printf '\0\0\0\57\0\23\0\2\0\0\0\0\377\377\0\0\0\1\0\14kelson-probe\0\0\0\1' >&3
-        printf '\0%b' "\\0$(printf %o "$1")" >&3
-        # No assignments, no configuration, a timeout of 10 s, validate only.
-        printf '\0\0\0\0\0\0\0\0\0\0\47\20\1' >&3
-        timeout 15 head -c 32 <&3 | od -An -j30 -tu1 | awk '{ print $1 * 256 + $2 }'
-    } 3<>"/dev/tcp/broker.$domain/9094"
-}
-
-# Brokers report cordoning in their heartbeats, so the controller applies it after a delay.
-await_cordon() {
-    local deadline=$((SECONDS + 60)) invalid_replication_factor=38 codes
-    until
-        codes="$(probe_placement "$KEEP"),$(probe_placement $((KEEP + 1)))" || true
-        [[ $codes == "0,$invalid_replication_factor" ]]
-    do
-        ((SECONDS < deadline)) || fail "the controller does not limit new partitions to $KEEP brokers:" \
-            "the error codes for $KEEP and $((KEEP + 1)) replicas are $codes, not 0,$invalid_replication_factor"
-        sleep 1
-    done
-}
-
-# Keeps new partitions off all but the first KEEP brokers.
-cordon() {
-    local cordoned id alter=(ConfigCommand --alter --entity-type brokers --entity-name)
-    cordoned=$(tool ConfigCommand --describe --entity-type brokers |
-        awk '/configs for/ { id = $5 } $1 ~ /^cordoned\.log\.dirs=/ { printf " %s ", id }')
-    for ((id = 0; id < BROKERS; id++)); do
-        if ((id >= KEEP)); then
-            tool "${alter[@]}" "$id" --add-config 'cordoned.log.dirs=*'
-        elif [[ $cordoned == *" $id "* ]]; then
-            tool "${alter[@]}" "$id" --delete-config cordoned.log.dirs
-        fi
-    done
-}
-
-reassign() { tool reassign.ReassignPartitionsCommand "$@"; }
-
-await_reassignments() {
-    until [[ $(reassign --list) == "No partition reassignments found"* ]]; do sleep 5; done
-}
-
-# Moves all partitions to the first KEEP brokers.
 drain() {
-    local topics
     if [[ ! $KEEP =~ ^[1-9][0-9]*$ ]] || ((KEEP < 3 || KEEP > BROKERS)); then
-        fail "KEEP must be at least 3, for the controller quorum, and at most the number of brokers, $BROKERS"
+        fail "KEEP must be at least 3, and at most the number of brokers, $BROKERS"
     fi
-    cordon
-    await_cordon
-    # --generate would count replicas that are being added, and raise the replication factor.
-    await_reassignments
-    topics=$(tool TopicCommand --list | sed -n 's/..*/{"topic": "&"}/p' | paste -sd, -)
-    if [[ -n $topics ]]; then
-        echo "{\"version\": 1, \"topics\": [$topics]}" >topics.json
-        reassign --generate --topics-to-move-json-file topics.json \
-            --broker-list "$(seq -s, 0 $((KEEP - 1)))" | grep '^{' | tail -n 1 >moves.json
-        reassign --execute --additional --reassignment-json-file moves.json
-        await_reassignments
-    fi
-    check_replicas "$KEEP" "the next attempt moves them"
+    operation rebalance "$KEEP"
 }
 
-# Checks that the removed brokers had no replicas, and unregisters them. A stale registration
-# would block `finalize`.
+leave() { operation evacuate $((BROKERS < ORDINAL ? BROKERS : ORDINAL)); }
+
+# Runs before each planned stop of a broker.
 verify() {
-    local removed id
-    check_replicas "$BROKERS" "raise brokers again, keep the volumes, and run the plan drain"
-    removed=$(tool ClusterTool list-endpoints --include-fenced-brokers |
-        awk -v "count=$BROKERS" '$1 ~ /^[0-9]+$/ && $1 >= count { print $1 }')
-    for id in $removed; do tool ClusterTool unregister --id "$id"; done
+    local reply
+    reply=$(check "$MEMBER" /stoppable)
+    # A broker of package 1.0.0 does not have the port.
+    [[ $reply == ok || $reply == *"Connection refused"* ]] || fail "$MEMBER cannot stop yet: $reply"
+}
+
+finalize() {
+    operation unregister "$BROKERS"
+    tool FeatureCommand upgrade --release-version "${1%.*}"
 }
 
 case $1 in
-serve) serve ;;
-ready) ready ;;
-drain) drain ;;
-verify) verify ;;
-finalize) tool FeatureCommand upgrade --release-version "${2%.*}" ;;
-tool) tool "${@:2}" ;;
-*) echo "unknown command: $1" >&2 && exit 2 ;;
+serve | snapshot | drop_snapshot | leave | verify | tool) "$@" ;;
+operate) if [[ -v KEEP ]]; then drain; else finalize "$2"; fi ;;
+*) fail "unknown command: $1" ;;
 esac

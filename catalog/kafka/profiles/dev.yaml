@@ -12,3 +12,11 @@ spec:
     disk: 1Gi
     jvmOptions: -XX:TieredStopAtLevel=1 -XX:+UseSerialGC -Xshare:auto
     config: group.initial.rebalance.delay.ms=0
+    controllers: 0
+    controllerMemory: 512Mi
+    controllerDisk: 1Gi
+    security: require
+    outsidePort: 0
+    outsideHost: ""
+    backupStore: ""
+    backupSchedule: "@daily"
