@@ -132,9 +132,7 @@ pub(crate) async fn run(arguments: &Logs, context: &Context) -> Result<Exit> {
     if arguments.previous {
         let rows = previous_tasks(&client, context, what).await?;
         let reader = LogReader::new(&client, arguments, context, rows.len() != 1);
-        for row in rows {
-            reader.read(row, Start::from_arguments(arguments)).await?;
-        }
+        reader.read_all(rows).await?;
         return Ok(Exit::Success);
     }
     if is_task {
@@ -193,9 +191,7 @@ pub(crate) async fn run(arguments: &Logs, context: &Context) -> Result<Exit> {
     if arguments.follow {
         follow_object(&client, &reader, &key, rows).await?;
     } else {
-        for row in rows {
-            reader.read(row, Start::from_arguments(arguments)).await?;
-        }
+        reader.read_all(rows).await?;
     }
     Ok(Exit::Success)
 }
@@ -324,6 +320,26 @@ impl<'c> LogReader<'c> {
             }
             tokio::time::sleep(START_POLL_INTERVAL).await;
         }
+    }
+
+    /// Prints the logs that are available, and then fails if those of a task were not.
+    async fn read_all(&self, rows: Vec<TaskRow>) -> Result<()> {
+        let mut outcome = Ok(());
+        for row in rows {
+            let Err(error) = self.read(row, Start::from_arguments(self.arguments)).await else {
+                continue;
+            };
+            let code = find_failure(&error).and_then(|failure| failure.code);
+            let missing = [Code::LogsUnavailable, Code::LogsGone];
+            if !missing.into_iter().any(|it| code == Some(it.into())) {
+                return Err(error);
+            }
+            match outcome {
+                Ok(()) => outcome = Err(error),
+                Err(_) => eprint_line(&sanitize(&error.to_string())),
+            }
+        }
+        outcome
     }
 
     /// Prints a task's logs from `start`, or a notice if there are none.

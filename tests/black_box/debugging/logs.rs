@@ -75,3 +75,24 @@ fn logs_are_selected_by_lines_time_and_predecessor_and_resume_without_duplicates
         "resumed\n"
     );
 }
+
+#[test]
+fn an_unreachable_agent_does_not_hide_the_logs_of_other_tasks() {
+    let repo = TestRepo::init().unwrap();
+    let all = manifest("Daemon", "all", &script("echo hello; exec sleep 600"));
+    repo.commit_file("kelson/all.yaml", all, "daemon").unwrap();
+    let mut members = kelson_testkit::Members::following(repo.path(), 1).unwrap();
+    let cli = members.cli();
+    let logs = || cli.run(&["logs", "all"]).unwrap();
+    for count in [1, 2] {
+        members.join_agent(&[]).unwrap();
+        until(|| logs().stdout, |it| it.matches("hello").count() == count);
+    }
+    members.kill_agent(0).unwrap();
+    until(|| logs().stderr, |it| it.contains("K0321"));
+    let partial = logs();
+    assert!(
+        partial.code != Some(0) && partial.stdout.contains("hello"),
+        "{partial}"
+    );
+}
