@@ -198,6 +198,7 @@ impl Prepared {
         };
         let isolation = isolation.with_recorded_parents(&config.data_dir);
         let mut attributes = isolation.attributes();
+        attributes.insert("runtime.arch".to_owned(), std::env::consts::ARCH.to_owned());
         let launcher = Launcher::new(&config, isolation, kernel, lock);
         attributes.extend(launcher.drivers.all().flat_map(|it| it.attributes()));
         let can_isolate = attributes.contains_key(&Capability::SANDBOX.advertised().0);

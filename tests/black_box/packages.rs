@@ -363,6 +363,11 @@ fn what_the_cluster_cannot_run_is_refused_before_anything_is_written() {
             .stdout
             .contains("+ start default/db.0")
     );
+    let is_arm = cfg!(target_arch = "aarch64");
+    let foreign = if is_arm { "linux-64" } else { "linux-aarch64" };
+    let lockfile = format!("{foreign} openjdk=21=0 0\n");
+    it.catalog.write("db/base/java.lock", lockfile).unwrap();
+    it.refused(&dev, "install @/db", 5, "no agent has that architecture");
     let requires = "  requires: [{attribute: tape, fix: buy a tape drive}]\n  options:";
     it.catalog
         .edit("tiny/package.yaml", "  options:", requires)

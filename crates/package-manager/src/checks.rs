@@ -175,12 +175,13 @@ impl Change {
     /// Whether an instance needs particular agents.
     pub fn has_requirements(&self) -> bool {
         let mut all = self.instances().flat_map(|it| it.requirements());
-        all.next().is_some()
+        all.next().is_some() || self.instances().any(|it| !it.architectures().is_empty())
     }
 
     fn missing_prerequisites(&self, agents: &[BTreeMap<String, String>]) -> Vec<String> {
         let mut missing = Vec::new();
         for instance in self.instances() {
+            missing.extend(instance.missing_platform(agents));
             let mut left = Vec::from_iter(agents);
             for requirement in instance.requirements() {
                 left.retain(|attributes| requirement.is_met_by(attributes));

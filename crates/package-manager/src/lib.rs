@@ -29,6 +29,7 @@ mod options;
 mod overlay_edit;
 mod package;
 mod patch;
+mod platforms;
 mod prediction;
 mod render;
 mod repository;
