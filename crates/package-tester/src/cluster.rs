@@ -19,7 +19,7 @@ use tempfile::TempDir;
 
 /// A first start compiles the schedulers.
 pub(super) const START_TIMEOUT: Duration = Duration::from_secs(180);
-pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(200);
+pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// Variables that would point a command at another cluster or repository.
 pub(super) const CLEARED_VARIABLES: [&str; 11] = [
     "KELSON_ADDR",

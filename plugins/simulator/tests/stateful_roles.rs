@@ -562,7 +562,7 @@ fn a_group_spreads_evenly_over_zones_that_an_earlier_group_has_filled() {
         world,
         &json!({"groups": groups, "tasks": tasks, "plans": [plan]}),
     );
-    world.wait(120);
+    (0..12).for_each(|_| world.wait(5));
     assert_eq!(zones(world, 1), ["z0", "z1", "z2"]);
 }
 
