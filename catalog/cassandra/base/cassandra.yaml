@@ -4,27 +4,39 @@ metadata:
   name: $(vars.name)
   lifecycle: {prune: confirm}
 x-run: &run
-  command: python3
+  command: python/bin/python3
   env:
     NAME: "$(vars.name)"
     MEMORY: "$(vars.memory)"
     RING_DELAY: "$(vars.ringDelaySeconds)"
     JVM_OPTIONS: "$(vars.jvmOptions)"
+    RACKS: "$(vars.racks)"
+    TLS: "$(vars.tls)"
+    AUTHENTICATION: "$(vars.authentication)"
+    PASSWORD: {secretRef: "$(vars.name)-password"}
   files:
     - {path: node.py, source: ./node.py}
-    - {path: cql.py, source: ./cql.py}
+    - {path: snapshots.py, source: ./snapshots.py}
+    - {path: Daemon.java, source: ./Daemon.java}
     - {path: modules.options, source: ./modules.options}
     - {path: logback.xml, source: ./logback.xml}
     - {path: extra.yaml, content: "$(vars.config)\n"}
     - {path: cassandra.lock, source: "./locks/cassandra-$(vars.version).lock"}
-  dependencies: [{client: maven, lockfile: cassandra.lock, path: dist}]
+    - {path: exporter.lock, source: ./locks/exporter.lock}
+    - {path: java.lock, source: ./locks/java.lock}
+    - {path: python.lock, source: ./locks/python.lock}
+  dependencies:
+    - {client: conda, lockfile: java.lock, path: java}
+    - {client: conda, lockfile: python.lock, path: python}
+    - {client: maven, lockfile: cassandra.lock, path: dist}
+    - {client: maven, lockfile: exporter.lock, path: exporter}
 x-nodetool: &nodetool
   group: node
   goal: finish
-  peers: ["node:jmx", "node:cql"]
+  peers: ["node:jmx", "node:metrics"]
   resources: {memory: 384Mi}
 spec:
-  groups: [{name: node, count: $(vars.nodes), minCount: 3}]
+  groups: [{name: node, count: $(vars.nodes), minCount: 3, decommission: leave}]
   minHealthyTime: 100ms
   tasks:
     # Only deploy runs this, so a node-0 that lost its volume does not start a second ring.
@@ -32,20 +44,25 @@ spec:
       group: node
       goal: once
       run: {command: touch, args: [data/seed]}
-      volumes: &volumes [{name: data, size: $(vars.disk), path: data}]
+      volumes: &volumes
+        - name: data
+          size: $(vars.disk)
+          path: data
+          backup:
+            store: "$(vars.backupStore)"
+            schedule: "$(vars.backupSchedule)"
+            before: {command: python/bin/python3, args: [node.py, snapshot]}
+            after: {command: python/bin/python3, args: [node.py, drop_snapshot]}
+            exclude: [/original, /classes, /hints, /saved_caches]
     - name: server
       group: node
-      run: {<<: *run, args: [node.py, serve], rlimits: {nofile: 1048576}}
-      peers: ["node:storage", "node:cql"]
+      run: {<<: *run, args: [node.py, serve], rlimits: {nofile: 1048576}, certificate: {path: "$(vars.tls)"}}
+      peers: ["node:storage", "node:metrics"]
       resources: {cpus: $(vars.cpus), memory: $(vars.memory)}
-      ports: [{name: cql, servicePort: 9042}, {name: storage}, {name: jmx}]
+      ports: [{name: cql, servicePort: 9042}, {name: storage}, {name: jmx}, {name: metrics, servicePort: 9404}]
       volumes: *volumes
-      readiness:
-        # Probes are frequent during startup, so Python starts only once the port is open.
-        command: {command: bash, args: [-c, ': <"/dev/tcp/${HOST}/${PORT_CQL}" && exec python3 node.py ready']}
-        interval: 5s
-        timeout: 20s
-        failures: 2
+      readiness: {http: {port: metrics, path: /ready}, interval: 3s, timeout: 20s, failures: 2}
+      health: {http: {port: metrics, path: /live}, grace: 10m, timeout: 20s, failures: 6}
       # On SIGTERM, Cassandra announces its shutdown and flushes.
       stop: {grace: 2m}
     - {<<: *nodetool, name: retire, goal: once, run: {<<: *run, args: [node.py, retire]}}
@@ -54,20 +71,14 @@ spec:
       run: {<<: *run, args: [node.py, nodetool, repair, --full, --partitioner-range, --ignore-unreplicated-keyspaces]}
     - {<<: *nodetool, name: cleanup, run: {<<: *run, args: [node.py, nodetool, cleanup]}}
     - {<<: *nodetool, name: decommission, run: {<<: *run, args: [node.py, decommission]}}
-    # Only this task has NODES, so scaling reruns it and does not restart the servers.
-    - <<: *nodetool
-      name: verify
-      run: {<<: *run, args: [node.py, verify], env: {NODES: "$(vars.nodes)"}}
-      resources: {memory: 128Mi}
+    - {<<: *nodetool, name: leave, run: {<<: *run, args: [node.py, leave]}}
   plans:
     - name: deploy
       phases:
         - {name: create, group: node, only: [0], tasks: [create]}
         - {name: join, group: node, tasks: [server]}
     - name: update
-      phases:
-        - {name: roll, group: node, tasks: [server]}
-        - {name: verify, group: node, only: [0], tasks: [verify]}
+      phases: [{name: roll, group: node, tasks: [server]}]
     - name: recover
       phases: [{name: replace, group: node, tasks: [server, retire]}]
     - name: repair

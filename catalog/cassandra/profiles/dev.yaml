@@ -13,3 +13,8 @@ spec:
     ringDelaySeconds: 4
     jvmOptions: -XX:TieredStopAtLevel=1 -XX:+UseSerialGC -Xshare:auto
     config: ""
+    racks: zone
+    tls: require
+    authentication: true
+    backupStore: ""
+    backupSchedule: "@daily"

@@ -20,6 +20,4 @@ spec:
               placement:
                 constraints:
                   - {attribute: machine, unique: true}
-                  - {attribute: runtime.java, like: "17"}
-                  - {attribute: runtime.python, like: "3.*"}
                 preferences: [{attribute: zone, without: "Stateful/$(vars.name)"}]

@@ -1,98 +1,192 @@
-"""Writes rows at QUORUM, and checks that every acknowledged one can be read."""
+"""Writes and reads rows at QUORUM, with TLS and a login if it has a password."""
 
+import json
 import os
+import socket
+import ssl
+import struct
 import sys
 import time
 import uuid
-from pathlib import Path
+import zlib
+from urllib.request import urlopen
 
-from cassandra import ConsistencyLevel, DriverException, RequestExecutionException
+from cassandra import (
+    AuthenticationFailed,
+    ConsistencyLevel,
+    DriverException,
+    Unauthorized,
+)
+from cassandra.auth import PlainTextAuthProvider
 from cassandra.cluster import (
     EXEC_PROFILE_DEFAULT,
     Cluster,
     ExecutionProfile,
     NoHostAvailable,
 )
-from cassandra.policies import ConstantReconnectionPolicy, DCAwareRoundRobinPolicy
+from cassandra.policies import (
+    ConstantReconnectionPolicy,
+    DCAwareRoundRobinPolicy,
+    WhiteListRoundRobinPolicy,
+)
+from cassandra.protocol import ErrorMessage
 
-NAME = os.environ["NAME"]
+SERVICE = f"{os.environ['NAME']}.default.kelson.internal"
 NODES = int(os.environ["NODES"])
-SCRATCH = Path(os.environ["SCRATCH"])
-ACKNOWLEDGED = SCRATCH / "acknowledged"
+PASSWORD = os.environ.get("PASSWORD")
+ADMIN = ("admin", PASSWORD) if PASSWORD else None
+ROWS = {str(it) for it in range(50)}
+INSERT = "INSERT INTO shop.orders (id, kind) VALUES (%s, %s)"
 
 
-def connect(consistency=ConsistencyLevel.QUORUM, contact=NAME):
+def tls_context():
+    return ssl.create_default_context(cafile="tls/ca.crt")
+
+
+def connect(login=ADMIN, tls=bool(PASSWORD), through=None, timeout=60):
+    policy = (
+        WhiteListRoundRobinPolicy([through]) if through else DCAwareRoundRobinPolicy("datacenter1")
+    )
     profile = ExecutionProfile(
-        DCAwareRoundRobinPolicy("datacenter1"), consistency_level=consistency, request_timeout=30
+        policy, consistency_level=ConsistencyLevel.QUORUM, request_timeout=timeout
     )
     cluster = Cluster(
-        [contact],
+        [through or SERVICE],
         protocol_version=5,
+        auth_provider=PlainTextAuthProvider(*login) if login else None,
+        ssl_context=tls_context() if tls else None,
+        ssl_options={"server_hostname": SERVICE} if tls else None,
         execution_profiles={EXEC_PROFILE_DEFAULT: profile},
-        connect_timeout=30,
-        control_connection_timeout=30,
-        reconnection_policy=ConstantReconnectionPolicy(1, max_attempts=None),
+        connect_timeout=max(timeout, 10),
+        control_connection_timeout=max(timeout, 10),
+        max_schema_agreement_wait=60,
+        schema_metadata_enabled=False,
+        reconnection_policy=ConstantReconnectionPolicy(2, max_attempts=None),
     )
     return cluster.connect()
+
+
+def replication(session, keyspace):
+    query = "SELECT replication FROM system_schema.keyspaces WHERE keyspace_name = %s"
+    return session.execute(query, [keyspace]).one().replication
 
 
 def create():
     session = connect()
     session.execute("CREATE KEYSPACE shop WITH replication = {'class': 'NetworkTopologyStrategy'}")
-    session.execute("CREATE TABLE shop.orders (id uuid PRIMARY KEY)")
-    [keyspace] = session.execute(
-        "SELECT * FROM system_schema.keyspaces WHERE keyspace_name = 'shop'"
-    )
-    assert keyspace.replication["datacenter1"] == str(min(3, NODES)), keyspace
+    session.execute("CREATE TABLE shop.orders (id text, kind text, PRIMARY KEY (id, kind))")
+    assert replication(session, "shop")["datacenter1"] == str(min(3, NODES))
+    for key in ROWS:
+        session.execute(INSERT, [key, "first"])
 
 
-def write(count=None):
-    """Writes `count` rows, or writes until the file `stop` exists. Each gets five attempts."""
+def read():
     session = connect()
-    written = 0
-    with ACKNOWLEDGED.open("a", buffering=1) as log:
-        while written < int(count) if count else not (SCRATCH / "stop").exists():
-            key = uuid.uuid4()
-            for attempts_left in reversed(range(5)):
-                try:
-                    session.execute("INSERT INTO shop.orders (id) VALUES (%s)", [key])
-                    break
-                except (DriverException, RequestExecutionException, NoHostAvailable) as error:
-                    print(time.strftime("%X"), error)
-                    if not attempts_left:
-                        raise
-                    time.sleep(1)
-            print(key, file=log)
-            written += 1
-            time.sleep(0 if count else 0.2)
-    assert written
-    print(f"{written} rows acknowledged")
+    rows = list(session.execute("SELECT id, kind FROM shop.orders"))
+    assert {it.id for it in rows if it.kind == "first"} == ROWS
+    if NODES > 1:
+        assert replication(session, "system_auth")["datacenter1"] == str(min(3, NODES))
+    return rows
 
 
-def verify():
-    expected = set(ACKNOWLEDGED.read_text().split())
-    found = {str(row.id) for row in connect().execute("SELECT id FROM shop.orders")}
-    assert expected and expected <= found, f"{len(expected - found)} of {len(expected)} are lost"
-    print(f"all {len(expected)} acknowledged rows were read")
+def nodes():
+    with urlopen(f"http://{SERVICE}:9404/ring") as response:
+        return json.load(response)
 
 
-def holds(member, count):
-    """The member's own replica has the first `count` rows."""
-    session = connect(ConsistencyLevel.ONE, f"{member}.{NAME}.default.kelson-task.internal")
-    [host] = [it for it in session.cluster.metadata.all_hosts() if it.rack == member]
-    expected = set(ACKNOWLEDGED.read_text().split()[: int(count)])
-    found = {str(row.id) for row in session.execute("SELECT id FROM shop.orders", host=host)}
-    assert len(expected & found) == int(count), f"{member} lacks {len(expected - found)} rows"
+def ring(*racks):
+    """The ring has exactly the configured members, in these racks."""
+    found = nodes()
+    assert sorted(it["member"] for it in found) == [f"node-{it}" for it in range(NODES)], found
+    assert {it["rack"] for it in found} == set(racks), found
 
 
-def ring():
-    """The ring has exactly the configured members, all up and at the configured version."""
-    session = connect(ConsistencyLevel.ALL)
-    session.execute("SELECT count(*) FROM shop.orders")
-    hosts = session.cluster.metadata.all_hosts()
-    assert sorted(it.rack for it in hosts) == [f"node-{it}" for it in range(NODES)], hosts
-    assert {it.release_version for it in hosts} == {os.environ["VERSION"]}
+def restricted():
+    admin = connect()
+    admin.execute("CREATE ROLE reader WITH LOGIN = true AND PASSWORD = 'example'")
+    admin.execute("GRANT SELECT ON KEYSPACE shop TO reader")
+    session = connect(("reader", "example"))
+    assert session.execute("SELECT id FROM shop.orders").one()
+    try:
+        session.execute(INSERT, ["0", "denied"])
+    except Unauthorized:
+        return
+    sys.exit("a reader could write")
+
+
+def rejection(**options):
+    try:
+        connect(**options)
+    except NoHostAvailable as error:
+        return next(iter(error.errors.values()))
+    sys.exit("the server accepted the client")
+
+
+def answers_as_peer(address, context):
+    """Whether the storage port responds to the first message of the internode handshake."""
+    host, port = address.rsplit(":", 1)
+    # The magic number, messaging versions 12 to 13 with CRC framing, and the sender's address.
+    message = struct.pack(">IIB4sH", 0xCA552DFA, 0x0D0C0D12, 6, socket.inet_aton(host), 1)
+    message += struct.pack(">I", zlib.crc32(b"\xfa\x2d\x55\xca" + message))
+    connection = socket.create_connection((host, int(port)), 30)
+    if context:
+        connection = context.wrap_socket(connection, server_hostname=SERVICE)
+    try:
+        connection.sendall(message)
+        return connection.recv(1) == b"\0"
+    except (ssl.SSLError, ConnectionError):
+        return False
+
+
+def open_to_peers():
+    assert answers_as_peer(nodes()[0]["address"], None)
+
+
+def drill_anonymous():
+    for login in (None, ("admin", "wrong"), ("cassandra", "cassandra")):
+        assert isinstance(error := rejection(login=login), AuthenticationFailed), error
+    # Another workload's certificate is not that of a member.
+    foreign = tls_context()
+    foreign.load_cert_chain("tls/combined.pem")
+    for context in (None, tls_context(), foreign):
+        assert not answers_as_peer(nodes()[0]["address"], context)
+
+
+def drill_tls():
+    connect()
+    rejection(tls=False)
+
+
+def drill_write():
+    session = None
+    while True:
+        try:
+            session = session or connect(timeout=2)
+            session.execute(INSERT, [key := uuid.uuid4().hex, "drill"])
+            print("ack", key)
+        except NoHostAvailable as error:
+            print(time.strftime("%X"), error, file=sys.stderr)
+            if session:
+                session.cluster.shutdown()
+            session = None
+            time.sleep(2)
+        except (DriverException, ErrorMessage) as error:
+            print(time.strftime("%X"), error, file=sys.stderr)
+        time.sleep(0.2)
+
+
+def drill_read():
+    ring("zone-1", "zone-2", "zone-3")
+    print("\n".join(f"has {it.id}" for it in read() if it.kind == "drill"))
+
+
+def drill_version():
+    print(connect().execute("SELECT release_version FROM system.local").one().release_version)
+
+
+def drill_outside(ingress):
+    connect(through=ingress).execute(INSERT, ["0", "outside"])
 
 
 if __name__ == "__main__":
-    globals()[sys.argv[1]](*sys.argv[2:])
+    globals()[sys.argv[1].replace("-", "_")](*sys.argv[2:])

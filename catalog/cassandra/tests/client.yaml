@@ -4,14 +4,20 @@ metadata: {name: client}
 spec:
   retries: 0
   run:
-    command: python3
+    command: python/bin/python3
     args: [-u, client.py]
     dns: cluster
-    env: {NAME: "$(vars.name)", NODES: "$(vars.nodes)", VERSION: "$(vars.version)", PYTHONPATH: lib}
+    env:
+      NAME: "$(vars.name)"
+      NODES: "$(vars.nodes)"
+      PASSWORD: {secretRef: "$(vars.name)-password"}
+      PYTHONPATH: lib
+    certificate: {path: tls}
     files:
       - {path: client.py, source: ./client.py}
       - {path: client.lock, source: ./client.lock}
-    dependencies: [{client: pip, lockfile: client.lock, path: lib}]
+      - {path: python.lock, source: ./python.lock}
+    dependencies:
+      - {client: conda, lockfile: python.lock, path: python}
+      - {client: pip, lockfile: client.lock, path: lib}
   resources: {memory: 256Mi}
-  # A client in the background must outlive the node that a test replaces.
-  placement: {preferences: [{attribute: machine, without: "Stateful/$(vars.name)"}]}
