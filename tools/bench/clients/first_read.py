@@ -1,13 +1,16 @@
 """Usage: first_read.py cassandra | kafka
 
-Prints "ready" once its driver is loaded, and reads a loopback port from standard input. Prints
-"done" once it has written a value to the server on that port and read it back.
+Prints "ready" once its driver is loaded, and reads a server's loopback port and process ID from
+standard input. Prints "done" once it has written a value to that server and read it back, with the
+password and the CA that the process has.
 """
 
 import importlib
 import socket
+import ssl
 import sys
 import time
+from pathlib import Path
 from typing import Any
 
 HOST = "127.0.0.1"
@@ -25,12 +28,21 @@ def wait_for_port(port: int) -> None:
         time.sleep(0.02)
 
 
-def cassandra(driver: Any, port: int) -> object:
+def cassandra(driver: Any, port: int, password: str, ca: str) -> object:
     profile = driver.ExecutionProfile(
         consistency_level=driver.ConsistencyLevel.QUORUM, request_timeout=60
     )
     profiles = {driver.EXEC_PROFILE_DEFAULT: profile}
-    cluster = driver.Cluster([HOST], port, protocol_version=5, execution_profiles=profiles)
+    auth = importlib.import_module("cassandra.auth")
+    cluster = driver.Cluster(
+        [HOST],
+        port,
+        protocol_version=5,
+        execution_profiles=profiles,
+        auth_provider=auth.PlainTextAuthProvider("admin", password),
+        ssl_context=ssl.create_default_context(cadata=ca),
+        ssl_options={"server_hostname": HOST},
+    )
     session = cluster.connect()
     replication = "{'class': 'SimpleStrategy', 'replication_factor': 1}"
     session.execute(f"CREATE KEYSPACE bench WITH replication = {replication}")
@@ -39,8 +51,16 @@ def cassandra(driver: Any, port: int) -> object:
     return session.execute("SELECT value FROM bench.rows").one().value
 
 
-def kafka(driver: Any, port: int) -> object:
-    settings = {"bootstrap.servers": f"{HOST}:{port}", "log_level": 0}
+def kafka(driver: Any, port: int, password: str, ca: str) -> object:
+    settings = {
+        "bootstrap.servers": f"{HOST}:{port}",
+        "log_level": 0,
+        "security.protocol": "SASL_SSL",
+        "ssl.ca.pem": ca,
+        "sasl.mechanism": "PLAIN",
+        "sasl.username": "admin",
+        "sasl.password": password,
+    }
     producer = driver.Producer({**settings, "acks": "all"})
     producer.produce("bench", "first", partition=0)
     producer.flush(DEADLINE_SECONDS)
@@ -56,9 +76,11 @@ def main(system: str) -> None:
     }[system]
     driver = importlib.import_module(module)
     print("ready", flush=True)
-    port = int(input())
+    port, pid = map(int, input().split())
     wait_for_port(port)
-    value = read(driver, port)
+    variables = Path(f"/proc/{pid}/environ").read_text().split("\0")
+    password = dict(it.split("=", 1) for it in variables if it)["PASSWORD"]
+    value = read(driver, port, password, Path(f"/proc/{pid}/cwd/require/ca.crt").read_text())
     if value != "first":
         sys.exit(f"read {value!r} instead of the written value")
     print("done", flush=True)

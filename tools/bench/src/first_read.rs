@@ -41,9 +41,10 @@ impl FirstRead {
     }
 
     /// Returns when the value has been read from the server that will listen on `port`.
-    pub(crate) fn read(&mut self, port: u64) -> Result<()> {
+    /// The client takes the password from the environment of the process `pid`.
+    pub(crate) fn read(&mut self, port: u64, pid: u64) -> Result<()> {
         let input = self.process.stdin.as_mut().context("no standard input")?;
-        writeln!(input, "{port}")?;
+        writeln!(input, "{port} {pid}")?;
         self.expect_line("done")
     }
 

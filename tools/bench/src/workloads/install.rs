@@ -35,7 +35,7 @@ const PACKAGES: [Package; 2] = [
     Package {
         name: "cassandra",
         port: "cql",
-        start: "exec python3 node.py serve",
+        start: "exec python/bin/python3 node.py serve",
         goal_seconds: 120.0,
     },
     Package {
@@ -43,7 +43,7 @@ const PACKAGES: [Package; 2] = [
         port: "kafka",
         // Without cluster DNS and virtual IPs, the broker listens on its service ports.
         start: "echo 127.0.0.1 localhost $(uname -n) broker-0.kafka.default.kelson-task.internal >hosts
-                export JAVA_TOOL_OPTIONS=-Djdk.net.hosts.file=hosts PORT_CONTROLLER=9093 PORT_INTERNAL=9094
+                export JAVA_TOOL_OPTIONS=-Djdk.net.hosts.file=hosts PORT_QUORUM=9090 PORT_REPLICATION=9091
                 exec bash kafka.sh serve",
         goal_seconds: 45.0,
     },
@@ -112,7 +112,7 @@ fn install(package: &Package, scratch: &Path) -> Result<(Duration, TaskCopy)> {
             break server;
         }
     };
-    client.read(port).with_context(|| dev.tail())?;
+    client.read(port, pid).with_context(|| dev.tail())?;
     Ok((begun.elapsed(), TaskCopy::of(pid, port, scratch)?))
 }
 
@@ -129,7 +129,7 @@ impl TaskCopy {
         let mut copy = kelson_testkit::command("sh");
         copy.args([
             "-ec",
-            r#"for file in *; do [ "$file" = data ] || cp -RL "$file" "$0"; done; mkdir "$0/data""#,
+            r#"for file in *; do [ "$file" = data ] || cp -RHp "$file" "$0"; done; mkdir "$0/data""#,
         ]);
         copy.arg(folder.path());
         let status = copy.current_dir(format!("/proc/{pid}/cwd")).status()?;
@@ -154,7 +154,8 @@ impl TaskCopy {
 
         let begun = Instant::now();
         let mut server = script.spawn()?;
-        let took = client.read(self.port).map(|()| begun.elapsed());
+        let took = client.read(self.port, server.id().into());
+        let took = took.map(|()| begun.elapsed());
         processes::kill_all(self.folder.path(), DEADLINE)?;
         server.wait()?;
         took
