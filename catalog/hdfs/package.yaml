@@ -2,8 +2,8 @@ apiVersion: kelson/v1
 kind: Package
 metadata: {name: hdfs}
 spec:
-  version: 1.0.1
-  description: Hadoop's distributed file system, with automatic NameNode failover.
+  version: 2.0.0
+  description: Hadoop's distributed file system, with automatic NameNode failover and zone-aware replicas.
   homepage: https://hadoop.apache.org
   license: Apache-2.0
   keywords: [storage, filesystem, hadoop]
@@ -38,10 +38,11 @@ spec:
     jvmOptions: {type: string, description: "JVM flags, separated by spaces."}
     config: {type: string, description: "Further properties for servers and clients, one per line, such as `dfs.blocksize=256m`."}
   dependencies:
-    # The failover controllers connect without TLS or a password.
-    - {package: zookeeper, option: zookeeper, set: {tls: "", authentication: false}}
-  requires:
-    - {attribute: runtime.java, like: "17|21", fix: install a Java 17 runtime and restart the agent}
+    - {package: zookeeper, option: zookeeper}
+  upgrades:
+    - before: 2.0.0
+      profiles: {production: production-v1}
+      note: Failover controllers keep using ZooKeeper without TLS or a password. To secure that, and to spread existing blocks over zones, see the package's README.
   connect:
     - {label: File system, text: "hdfs://$(vars.name)"}
     - {label: Client configuration, text: "http://$(vars.name):9870/static/core-site.xml and hdfs-site.xml"}

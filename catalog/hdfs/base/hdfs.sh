@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Usage: hdfs.sh journalnode | namenode | datanode | ready
+# Usage: hdfs.sh journalnode | namenode | datanode | ready | step-down
 #        hdfs.sh dfs | dfsadmin | haadmin | fsck [ARGUMENT...]
 set -euo pipefail
 
@@ -11,13 +11,14 @@ hdfs=org.apache.hadoop.hdfs
 
 fail() { echo "$*" >&2 && exit 1; }
 
+jars() { if [[ -d dist ]]; then echo 'dist/*'; else hadoop classpath; fi; }
+
 # Sets the array `java`, for a JVM with a heap of $1 MiB.
 choose_jvm() {
-    local jars='dist/*' options
-    [[ -d dist ]] || jars=$(hadoop classpath)
+    local options
     read -ra options <<<"$JVM_OPTIONS"
-    java=(java -cp "conf:$jars" "-Xms$1m" "-Xmx$1m" -XX:+ExitOnOutOfMemoryError --add-opens=java.base/java.lang=ALL-UNNAMED
-        -Dsun.net.inetaddr.negative.ttl=0 -Dzookeeper.sasl.client=false "${options[@]}")
+    java=(java/bin/java -cp "conf:data/classes:$(jars)" "-Xms$1m" "-Xmx$1m" -XX:+ExitOnOutOfMemoryError
+        --add-opens=java.base/java.lang=ALL-UNNAMED -Dsun.net.inetaddr.negative.ttl=0 "${options[@]}")
 }
 
 memory_in_mib() { if [[ $MEMORY == *Mi ]]; then echo "${MEMORY%Mi}"; else echo $((${MEMORY%Gi} * 1024)); fi; }
@@ -61,6 +62,11 @@ dfs.namenode.avoid.read.stale.datanode=true
 dfs.namenode.avoid.write.stale.datanode=true
 dfs.namenode.safemode.extension=3000
 END
+    # An instance with its own topology script keeps it.
+    grep -q '^ *net\.topology\.' extra.properties || cat <<END
+net.topology.node.switch.mapping.impl=ZoneMapping
+dfs.namenode.reject-unresolved-dn-topology-mapping=true
+END
     ((JOURNAL_NODES > 0)) || return 0
     cat <<END
 dfs.namenode.shared.edits.dir=qjournal://$(seq -s ';' -f "journal-%g.$domain:8485" 0 $((JOURNAL_NODES - 1)))/$NAME
@@ -90,6 +96,9 @@ configure() {
     echo "fs.defaultFS=hdfs://$NAME" | to_xml | tee conf/core-site.xml >conf/webapps/static/core-site.xml
     shared_properties | to_xml >conf/webapps/static/hdfs-site.xml
     { shared_properties && server_properties; } | to_xml >conf/hdfs-site.xml
+    # All racks must have the same depth.
+    local rack=${KELSON_ZONE:-default-rack}
+    echo "/${rack//[^A-Za-z0-9._-]/_}" >conf/webapps/static/rack
     # Hadoop resolves its peers once, at startup.
     local last
     for last in "name-$((NAME_NODES - 1))" "journal-$((JOURNAL_NODES - 1))"; do
@@ -116,7 +125,8 @@ await_journal_nodes() {
 # Fills an empty volume. The image gets its final name only when it is complete.
 initialize_name_node() {
     local tool=("${java[@]}" "$hdfs.server.namenode.NameNode" "-Ddfs.ha.namenode.id=$MEMBER"
-        "-Ddfs.namenode.name.dir=file://$PWD/data/incomplete")
+        "-Ddfs.namenode.name.dir=file://$PWD/data/incomplete"
+        -Dnet.topology.node.switch.mapping.impl=org.apache.hadoop.net.ScriptBasedMapping)
     local peer=name-$((1 - ORDINAL))
     rm -rf data/incomplete
     if ((ORDINAL == 0)) && [[ -f data/may-format ]]; then
@@ -138,12 +148,39 @@ initialize_name_node() {
     mv data/incomplete data/name
 }
 
+compile_zone_mapping() {
+    ! cat ZoneMapping.java java.lock | cmp -s - data/classes/sources || return 0
+    local path=(dist/hadoop-{common,annotations}-*.jar)
+    [[ -d dist ]] || path=("$(jars)")
+    java/bin/javac -J-Xmx64m -J-XX:TieredStopAtLevel=1 -J-XX:+UseSerialGC -proc:none \
+        -cp "$(IFS=: && echo "${path[*]}")" -d data/classes ZoneMapping.java
+    sync data/classes/*
+    cat ZoneMapping.java java.lock >data/classes/sources
+}
+
+# Extends the array `java`.
+configure_zookeeper_client() {
+    if [[ -z ${ZOOKEEPER_PASSWORD:-} ]]; then
+        java+=(-Dzookeeper.sasl.client=false)
+        return
+    fi
+    local password=${ZOOKEEPER_PASSWORD//\\/\\\\}
+    umask 077
+    printf 'Client { org.apache.zookeeper.server.auth.DigestLoginModule required username=client password="%s"; };\n' \
+        "${password//\"/\\\"}" >jaas.conf
+    java+=(-Djava.security.auth.login.config=jaas.conf -Dzookeeper.fips-mode=false
+        -Dzookeeper.client.secure=true -Dzookeeper.clientCnxnSocket=org.apache.zookeeper.ClientCnxnSocketNetty
+        -Dzookeeper.ssl.trustStore.location=tls/ca.crt -Dzookeeper.ssl.trustStore.type=PEM)
+}
+
 # Keeps the failover controller (ZKFC) running. It ends with the task.
 control_failover() {
     local status
     choose_jvm 96
+    configure_zookeeper_client
     java+=("$hdfs.tools.DFSZKFailoverController" "-Ddfs.ha.namenode.id=$MEMBER"
-        "-Ddfs.ha.zkfc.port=$PORT_ZKFC" "-Ddfs.namenode.rpc-bind-host=$HOST")
+        "-Ddfs.ha.zkfc.port=$PORT_ZKFC" "-Ddfs.ha.zkfc.port.$NAME.name-$((1 - ORDINAL))=8019"
+        "-Ddfs.namenode.rpc-bind-host=$HOST")
     while true; do
         status=0
         "${java[@]}" || status=$?
@@ -155,13 +192,16 @@ control_failover() {
 name_node() {
     configure
     choose_jvm $((($(memory_in_mib) - 512) * 2 / 3))
+    compile_zone_mapping &
     [[ -d data/name ]] || initialize_name_node
     rm -f data/may-format
+    wait $!
     if ((NAME_NODES > 1)); then
         await_journal_nodes $((JOURNAL_NODES / 2 + 1))
         control_failover &
     fi
-    exec "${java[@]}" "$hdfs.server.namenode.NameNode" "-Ddfs.ha.namenode.id=$MEMBER" \
+    unset ZOOKEEPER_PASSWORD
+    exec "${java[@]}" "-Dmembers.domain=$domain" "$hdfs.server.namenode.NameNode" "-Ddfs.ha.namenode.id=$MEMBER" \
         "-Ddfs.namenode.rpc-address.$NAME.$MEMBER=$HOST:$PORT_RPC" \
         "-Ddfs.namenode.http-address.$NAME.$MEMBER=$HOST:$PORT_HTTP"
 }
@@ -198,8 +238,10 @@ ready() {
     name-*)
         [[ $(jmx "$HOST" "$PORT_HTTP" service=NameNode,name=FSNamesystemState) == *'"Operational"'* ]] ||
             not_ready "it is starting or in safe mode"
+        local hint=''
+        [[ -n ${ZOOKEEPER_PASSWORD:-} ]] || hint=" without TLS and a password, which only the production profile uses"
         ((NAME_NODES == 1)) || (: <"/dev/tcp/$HOST/$PORT_ZKFC") 2>/dev/null ||
-            not_ready "its failover controller is starting, or cannot reach ZooKeeper"
+            not_ready "its failover controller is starting, or cannot reach ZooKeeper$hint"
         ;;
     data-*)
         [[ $(jmx "$HOST" "$PORT_DATA_HTTP" service=DataNode,name=DataNodeInfo) == *'NamenodeHaState\":\"active'* ]] ||
@@ -213,11 +255,24 @@ tool() {
     exec "${java[@]}" "$@"
 }
 
+has_state() { [[ $(jmx "$1.$domain" 9870 service=NameNode,name=NameNodeStatus) == *"\"$2\""* ]]; }
+
+# Spares clients the wait for the active NameNode's ZooKeeper session to expire.
+step_down() {
+    local peer=name-$((1 - ORDINAL))
+    ((NAME_NODES > 1)) && has_state "$MEMBER" active && has_state "$peer" standby || return 0
+    # A failover controller from before 2.0.0, which serves no rack, dials its peer at the wrong port.
+    [[ $(ask "$peer.$domain" 9870 'GET /static/rack HTTP/1.0\r\n\r\n') == 'HTTP/1.1 200'* ]] || return 0
+    configure
+    tool $hdfs.tools.DFSHAAdmin -failover "$MEMBER" "$peer"
+}
+
 case $1 in
 journalnode) journal_node ;;
 namenode) name_node ;;
 datanode) data_node ;;
 ready) ready ;;
+step-down) step_down ;;
 dfs) tool org.apache.hadoop.fs.FsShell "${@:2}" ;;
 dfsadmin) tool $hdfs.tools.DFSAdmin "${@:2}" ;;
 haadmin) tool $hdfs.tools.DFSHAAdmin "${@:2}" ;;

@@ -8,10 +8,14 @@ x-run: &run
   dns: cluster
   files:
     - {path: hdfs.sh, source: ./hdfs.sh}
+    - {path: ZoneMapping.java, source: ./ZoneMapping.java}
     - {path: conf/log4j.properties, source: ./log4j.properties}
     - {path: extra.properties, content: "$(vars.config)\n"}
     - {path: hdfs.lock, source: "./locks/hdfs-$(vars.version).lock"}
-  dependencies: [{client: maven, lockfile: hdfs.lock, path: dist}]
+    - {path: java.lock, source: ./locks/java.lock}
+  dependencies:
+    - {client: conda, lockfile: java.lock, path: java}
+    - {client: maven, lockfile: hdfs.lock, path: dist}
   rlimits: {nofile: 65536}
 x-env: &env
   NAME: "$(vars.name)"
@@ -21,10 +25,12 @@ x-env: &env
   REPLICATION: "$(vars.replication)"
   JVM_OPTIONS: "$(vars.jvmOptions)"
 x-readiness: &readiness {command: {command: bash, args: [hdfs.sh, ready]}, interval: 5s, timeout: 10s, failures: 2}
+# A NameNode with an empty volume serves nothing until it has copied an image.
+x-health: &health {grace: 1h, timeout: 10s, failures: 12}
 spec:
   groups:
     - {name: journal, count: $(vars.journalNodes), fixedCount: true}
-    - {name: name, count: $(vars.nameNodes), fixedCount: true}
+    - {name: name, count: $(vars.nameNodes), fixedCount: true, beforeStop: step-down}
     - {name: data, count: $(vars.dataNodes)}
   minHealthyTime: 100ms
   tasks:
@@ -35,6 +41,7 @@ spec:
       ports: [{name: journal, servicePort: 8485}, {name: journal-http, servicePort: 8480}]
       volumes: [{name: edits, size: $(vars.metadataDisk), path: data}]
       readiness: *readiness
+      health: {<<: *health, http: {port: journal-http, path: /static/rack}}
     # Only deploy runs this, so a NameNode that lost its volume never formats.
     - name: create
       group: name
@@ -51,6 +58,12 @@ spec:
         - {name: zkfc, servicePort: 8019}
       volumes: *image
       readiness: *readiness
+      health: {<<: *health, http: {port: http, path: /static/rack}}
+    - name: step-down
+      group: name
+      goal: finish
+      run: {<<: *run, args: [hdfs.sh, step-down], env: *env}
+      resources: {cpus: 0.1, memory: 256Mi}
     - name: datanode
       group: data
       run: {<<: *run, args: [hdfs.sh, datanode], env: {<<: *env, MEMORY: "$(vars.memory)"}}
@@ -61,6 +74,7 @@ spec:
         - {name: data-http, servicePort: 9864}
       volumes: [{name: blocks, size: $(vars.disk), path: data}]
       readiness: *readiness
+      health: {<<: *health, http: {port: data-http, path: /static/rack}}
   plans:
     # The groups start together, because each needs the others to become ready.
     - name: deploy

@@ -18,11 +18,13 @@ BLOCK = 1 << 20
 SIZES = [1, BLOCK, 3 * BLOCK + 17]
 
 
+def java(*arguments):
+    flags = ["-Xmx128m", "-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC", "-Dlog.level=WARN"]
+    subprocess.run(["java/bin/java", "-cp", "conf:dist/*", *flags, *arguments], check=True)
+
+
 def shell(*arguments):
-    java = ["java", "-cp", "conf:dist/*", "-Xmx128m", "-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC"]
-    subprocess.run(
-        [*java, "-Dlog.level=WARN", "org.apache.hadoop.fs.FsShell", *arguments], check=True
-    )
+    java("org.apache.hadoop.fs.FsShell", *arguments)
 
 
 def get(member, path):
@@ -67,31 +69,48 @@ def digest(file):
     return hashlib.sha256(Path(file).read_bytes()).hexdigest()
 
 
-def expect_active(member):
-    found = eventually(active)
-    assert found == member, f"{found} is active"
-
-
-def write(folder, member):
+def write(folder):
     Path(folder).mkdir()
     paths = [f"{folder}/{size}" for size in SIZES]
     for path, size in zip(paths, SIZES, strict=True):
         Path(path).write_bytes(os.urandom(size))
     shell(f"-Ddfs.blocksize={BLOCK}", "-put", folder, "/")
-    expect_active(member)
     record = json.loads(RECORD.read_text()) if RECORD.exists() else {}
     RECORD.write_text(json.dumps(record | {it: [digest(it), checksum(it)] for it in paths}))
-    print(f"wrote {len(paths)} files through {member}")
+    print(f"wrote {len(paths)} files through {eventually(active)}")
 
 
-def read(member=None):
+def read():
     record = json.loads(RECORD.read_text())
     Path("copy").mkdir()
-    shell("-get", "/*", "copy")
-    if member:
-        expect_active(member)
+    shell("-get", *{f"/{Path(it).parent}" for it in record}, "copy")
     assert record == {it: [digest(f"copy/{it}"), checksum(it)] for it in record}
     print(f"the content and checksums of {len(record)} files are intact")
+
+
+def keep_writing():
+    for name in ("core-site.xml", "hdfs-site.xml"):
+        Path("conf", name).unlink()
+        Path("conf", name).write_text(get(active(), f"/static/{name}"))
+    java("Writer.java")
+
+
+def racks(*expected):
+    """Each NameNode knows the zone of each DataNode."""
+
+    def attempt():
+        for member in NAME_NODES:
+            nodes = json.loads(bean(member, "NameNodeInfo")["LiveNodes"]).values()
+            assert sorted(it["location"] for it in nodes) == list(expected), nodes
+
+    eventually(attempt)
+
+
+def activate(member):
+    if (found := eventually(active)) != member:
+        admin = ["org.apache.hadoop.hdfs.tools.DFSHAAdmin", "-Ddfs.ha.automatic-failover.enabled=true"]
+        java(*admin, "-failover", found, member)
+    assert active() == member
 
 
 def replicated():

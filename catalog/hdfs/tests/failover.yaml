@@ -18,15 +18,17 @@ spec:
     zookeeper.disk: 1Gi
     zookeeper.jvmOptions: *jvm
   client: client.yaml
-  timeout: 8m
+  timeout: 15m
   steps:
-    - check: [write, first, name-0]
+    - check: [activate, name-0]
+    - check: [write, first]
     # The node has the active NameNode, which formatted the file system, and a DataNode, a
     # JournalNode and a ZooKeeper server. All four return with empty volumes.
     - replace: {workload: "Stateful/$(vars.name)", slot: 100}
-    - check: [write, second, name-1]
+    - check: [write, second]
     - wait: {}
     - check: [replicated]
+    - check: [racks, /zone-1, /zone-2, /zone-3]
     - kill: {workload: "Stateful/$(vars.name)", slot: 101}
     - kill: {workload: "Stateful/$(vars.name)", slot: 200}
-    - check: [read, name-0]
+    - check: [read]

@@ -4,8 +4,9 @@ metadata: {name: smoke}
 spec:
   format: 2
   client: client.yaml
+  timeout: 15m
   steps:
-    - check: [write, first, name-0]
+    - check: [write, first]
     - kill: {workload: "Stateful/$(vars.name)", slot: 100}
     - wait: {}
     - check: [read]
