@@ -64,7 +64,9 @@ impl Cluster {
             self.agents += 1;
         }
         eventually("the agents have joined", REQUEST, || {
-            ensure!(self.cli.json(&["agents"])?["items"][self.agents - 1].is_object());
+            let agents = self.cli.json(&["agents"])?;
+            ensure!(agents["items"][self.agents - 1].is_object());
+            ensure!(!agents.to_string().contains("runtime.java"), "{agents}");
             Ok(())
         })
     }
@@ -153,11 +155,24 @@ impl Drop for Cluster {
 }
 
 /// Writes a `kelson` for agents that keeps the user's configuration of pip and Maven, and shares
-/// the downloads of `kelson package test`.
+/// the downloads of `kelson package test`. Its `PATH` has every program but Java and Maven.
 fn write_wrapper(file: &Path) -> Result<()> {
+    let links = file.with_file_name("bin");
+    std::fs::create_dir(&links)?;
+    for folder in ["/usr/sbin", "/usr/bin", "/sbin", "/bin"] {
+        for program in std::fs::read_dir(folder)? {
+            let program = program?;
+            let (name, link) = (program.file_name(), links.join(program.file_name()));
+            if name != "java" && name != "mvn" && !link.is_symlink() {
+                std::os::unix::fs::symlink(program.path(), link)?;
+            }
+        }
+    }
     let cache = std::env::var("KELSON_DEPENDENCY_CACHE");
     let script = format!(
-        "#!/bin/sh\nexport HOME='{}' KELSON_DEPENDENCY_CACHE='{}'\nexec '{}' \"$@\"\n",
+        "#!/bin/sh\nunset JAVA_HOME\nexport PATH='{}' HOME='{}' KELSON_DEPENDENCY_CACHE='{}'\n\
+         exec '{}' \"$@\"\n",
+        links.display(),
         std::env::var("HOME")?,
         cache.as_deref().unwrap_or("/var/tmp/kelson-dependencies-0"),
         programs::kelson()?.display()
@@ -171,10 +186,8 @@ fn write_wrapper(file: &Path) -> Result<()> {
 
 #[test]
 fn slow_catalog_pipeline_counts_words_on_two_clusters_from_one_commit() -> Result<()> {
-    let path = programs::path()?;
-    let exists = |name: &&str| std::env::split_paths(&path).any(|it| it.join(name).is_file());
-    if !rustix::process::geteuid().is_root() || !["java", "mvn", "python3"].iter().all(exists) {
-        skip("the streaming example needs root, java, mvn and python3");
+    if !rustix::process::geteuid().is_root() {
+        skip("the streaming example needs root");
         return Ok(());
     }
     let folder = tempfile::tempdir()?;
@@ -188,6 +201,15 @@ fn slow_catalog_pipeline_counts_words_on_two_clusters_from_one_commit() -> Resul
 
     let large = ["--cpus", "8", "--memory", "32Gi"];
     first.add_agents(&wrapper, &["eu-west-1a", "eu-west-1b"], large)?;
+    let password = folder.path().join("password");
+    std::fs::write(&password, "example")?;
+    for namespace in ["data", "site"] {
+        let arguments = ["secret", "encrypt", "words-password", "-n", namespace];
+        let mut encrypt = first.cli.command(&arguments);
+        let output = encrypt.stdin(std::fs::File::open(&password)?).output()?;
+        ensure!(output.status.success(), "{output:?}");
+    }
+    repo.commit("Add the password")?;
     let readme = repo.read("README.md")?;
     for line in readme
         .lines()

@@ -8,14 +8,21 @@ metadata:
 spec:
   instances: 2
   run:
-    command: python3
+    command: python/bin/python3
     args: [web.py]
     dns: cluster
-    env: {PYTHONPATH: lib}
+    env:
+      PASSWORD: {secretRef: words-password}
+      PYTHONPATH: lib
+    certificate: {path: tls}
     files:
+      - {path: connections.py, source: ./programs/connections.py}
       - {path: web.py, source: ./programs/web.py}
       - {path: clients.lock, source: ./locks/clients.lock}
-    dependencies: [{client: pip, lockfile: clients.lock, path: lib}]
+      - {path: python.lock, source: ./locks/python.lock}
+    dependencies:
+      - {client: conda, lockfile: python.lock, path: python}
+      - {client: pip, lockfile: clients.lock, path: lib}
   resources: {cpus: 0.1, memory: 128Mi}
   ports: [{name: http, servicePort: 80}]
   readiness: {tcp: {port: http}}

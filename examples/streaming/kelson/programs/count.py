@@ -1,15 +1,17 @@
 """Counts the words of each Kafka record with Structured Streaming, and stores them in Cassandra."""
 
-from cassandra.cluster import Cluster  # type: ignore[import-not-found]
+import json
+from pathlib import Path
+
+from connections import CA, KAFKA, PASSWORD, USER, cassandra_session
 from pyspark.sql import DataFrame, SparkSession  # type: ignore[import-not-found]
 
 spark = SparkSession.builder.appName("count").getOrCreate()
 spark.conf.set("spark.sql.shuffle.partitions", 2)
 spark.sparkContext.setLogLevel("WARN")
-session = Cluster(["cassandra"], protocol_version=5).connect("words")
-session.default_timeout = 60
+session = cassandra_session()
 insert = session.prepare(
-    "INSERT INTO occurrences (word, part, position, occurrences) VALUES (?, ?, ?, ?)"
+    "INSERT INTO words.occurrences (word, part, position, occurrences) VALUES (?, ?, ?, ?)"
 )
 
 
@@ -20,9 +22,19 @@ def store(words: DataFrame, batch: int) -> None:
     print(f"batch {batch}: {len(rows)} rows", flush=True)
 
 
+login = (
+    "org.apache.kafka.common.security.scram.ScramLoginModule required "
+    f"username={USER} password={json.dumps(PASSWORD, ensure_ascii=False)};"
+)
 lines = (
     spark.readStream.format("kafka")
-    .option("kafka.bootstrap.servers", "kafka:9092")
+    .option("kafka.bootstrap.servers", KAFKA)
+    .option("kafka.security.protocol", "SASL_SSL")
+    .option("kafka.sasl.mechanism", "SCRAM-SHA-512")
+    .option("kafka.sasl.jaas.config", login)
+    # As text, because the executors do not have the file.
+    .option("kafka.ssl.truststore.type", "PEM")
+    .option("kafka.ssl.truststore.certificates", Path(CA).read_text())
     .option("subscribe", "lines")
     .option("startingOffsets", "earliest")
     .option("maxOffsetsPerTrigger", 1000)

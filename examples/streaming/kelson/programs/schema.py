@@ -1,17 +1,21 @@
-"""Creates the topic and the table, unless they exist."""
+"""Creates the topic, the table, and a user who can read and write only those."""
 
-from cassandra.cluster import Cluster  # type: ignore[import-not-found]
-from confluent_kafka.admin import (  # type: ignore[import-not-found]
-    AdminClient,
-    NewTopic,
-)
+import os
 
-kafka = AdminClient({"bootstrap.servers": "kafka:9092"})
+from confluent_kafka import admin  # type: ignore[import-not-found]
+from connections import PASSWORD, USER, cassandra_session, kafka_settings
+
+kafka = admin.AdminClient(kafka_settings("admin", os.environ["KAFKA_PASSWORD"]))
 if "lines" not in kafka.list_topics(timeout=60).topics:
-    kafka.create_topics([NewTopic("lines", 2)])["lines"].result(60)
+    kafka.create_topics([admin.NewTopic("lines", 2)])["lines"].result(60)
+scram = admin.ScramCredentialInfo(admin.ScramMechanism.SCRAM_SHA_512, 4096)
+credential = admin.UserScramCredentialUpsertion(USER, scram, PASSWORD.encode())
+kafka.alter_user_scram_credentials([credential])[USER].result(60)
+for operation in ("READ", "WRITE"):
+    acl = admin.AclBinding("TOPIC", "lines", "LITERAL", f"User:{USER}", "*", operation, "ALLOW")
+    kafka.create_acls([acl])[acl].result(60)
 
-session = Cluster(["cassandra"], protocol_version=5).connect()
-session.default_timeout = 60
+session = cassandra_session("admin", os.environ["CASSANDRA_PASSWORD"])
 session.execute(
     "CREATE KEYSPACE IF NOT EXISTS words WITH replication = {'class': 'NetworkTopologyStrategy'}"
 )
@@ -21,3 +25,6 @@ session.execute(
         word text, part int, position bigint, occurrences bigint,
         PRIMARY KEY (word, part, position))"""
 )
+session.execute("CREATE ROLE IF NOT EXISTS %s WITH LOGIN = true", [USER])
+session.execute("ALTER ROLE %s WITH PASSWORD = %s", [USER, PASSWORD])
+session.execute("GRANT SELECT, MODIFY ON words.occurrences TO %s", [USER])

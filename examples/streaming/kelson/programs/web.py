@@ -5,14 +5,14 @@ import os
 from collections import Counter
 from http.server import BaseHTTPRequestHandler, HTTPServer
 
-from cassandra.cluster import Cluster  # type: ignore[import-not-found]
 from confluent_kafka import KafkaError, Producer  # type: ignore[import-not-found]
+from connections import cassandra_session, kafka_settings
 
 MAX_TEXT = 65536
-TOTALS = "SELECT word, sum(occurrences) FROM occurrences GROUP BY word"
+TOTALS = "SELECT word, sum(occurrences) FROM words.occurrences GROUP BY word"
 
-kafka = Producer({"bootstrap.servers": "kafka.data:9092", "message.timeout.ms": 30_000})
-cassandra = Cluster(["cassandra.data"], protocol_version=5).connect("words")
+kafka = Producer({**kafka_settings(), "message.timeout.ms": 30_000})
+cassandra = cassandra_session()
 
 
 class Handler(BaseHTTPRequestHandler):
