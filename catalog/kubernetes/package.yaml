@@ -2,7 +2,7 @@ apiVersion: kelson/v1
 kind: Package
 metadata: {name: kubernetes}
 spec:
-  version: 1.0.0
+  version: 2.0.0
   description: A Kubernetes control plane, and nodes that run as tasks.
   homepage: https://kubernetes.io
   license: Apache-2.0
@@ -18,6 +18,10 @@ spec:
     nodeCpus: {type: cpus, description: "CPU share of each node, which its pods can request."}
     nodeMemory: {type: bytes, minimum: 512Mi, description: Memory limit of each node. Its pods can request all but 256Mi.}
     nodeDisk: {type: bytes, description: Disk space that each node reserves for images and pods.}
+    podRange: {type: string, pattern: "[0-9]{1,3}[.][0-9]{1,3}[.]0[.]0/16", description: "The pods' addresses, a /16 that overlaps no network that they use."}
+  upgrades:
+    - before: 2.0.0
+      note: The nodes restart, and discard their imported images. Pods get addresses from podRange.
   secrets:
     ca: {generate: certificateAuthority, description: Signs the certificates of components and users.}
     service-accounts: {generate: certificateAuthority, description: Its key signs service account tokens.}
@@ -29,9 +33,9 @@ spec:
       when: nodes
       fix: run an agent as root, or install only the control plane with --set nodes=0
     - attribute: isolation.memory
-      like: "*cgroup-v1*"
+      like: "*cgroup-v*"
       when: nodes
-      fix: run a root agent on a host with cgroup v1 or hybrid cgroups, or use --set nodes=0
+      fix: run a root agent on a host with the memory cgroup controller, or use --set nodes=0
   connect:
     - {label: API server, workload: "Service/$(vars.name)", port: https}
     - {label: Kubeconfig, text: "(umask 077 && kelson exec $(vars.name) -- bash control.sh kubeconfig > kubeconfig)"}

@@ -21,7 +21,9 @@ spec:
   update: {minHealthyTime: 1s}
   resources: {cpus: $(vars.cpus), memory: $(vars.memory)}
   ports: [{name: https, servicePort: 443}]
-  readiness: {http: {port: https, scheme: https, path: /readyz}, interval: 2s}
+  readiness: {http: {port: https, scheme: https, path: /readyz}, interval: 2s, timeout: 15s}
+  # Not /livez, which also fails without etcd.
+  health: {http: {port: https, scheme: https, path: /version}, grace: 10m, timeout: 10s, failures: 6}
   # Watches never end, so draining would only wait.
   stop: {drain: 1s}
 ---

@@ -11,7 +11,8 @@ api_server() {
     address=$(getent ahostsv4 "$HOST" | sed -n '1s/ .*//p')
     openssl x509 -in ca.pem -out ca.crt
     openssl x509 -in etcd-ca.pem -out etcd-ca.crt
-    issue ca.pem /CN=kube-apiserver "DNS:$service,DNS:$NAME" >server.pem
+    local names=("DNS:$service" "DNS:$NAME" DNS:kubernetes{,.default{,.svc{,.cluster.local}}} IP:10.96.0.1)
+    issue ca.pem /CN=kube-apiserver "$(IFS=, && echo "${names[*]}")" >server.pem
     issue ca.pem /O=system:masters/CN=kube-apiserver >kubelet-client.pem
     issue etcd-ca.pem /CN=kube-apiserver >etcd-client.pem
     # Without the endpoint reconciler, nothing dials the advertised address.

@@ -4,7 +4,7 @@ set -euo pipefail
 work=$(mktemp -d)
 trap 'rm -r "$work"' EXIT
 
-tar -cf "$work/layer.tar" --mode=755 -C "$(dirname "$2")" "${2##*/}"
+tar -cf "$work/layer.tar" --mode=755 --owner="${OWNER:-0}" --group="${OWNER:-0}" -C "$(dirname "$2")" "${2##*/}"
 read -r digest _ < <(sha256sum "$work/layer.tar")
 entrypoint=$(printf '"%s",' "/${2##*/}" "${@:3}")
 cat >"$work/config.json" <<EOF

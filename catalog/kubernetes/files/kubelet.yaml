@@ -6,8 +6,10 @@ healthzBindAddress: 10.0.2.100
 tlsCertFile: server.pem
 tlsPrivateKeyFile: server.pem
 authentication: {x509: {clientCAFile: ca.crt}}
-resolvConf: ""
-clusterDomain: kelson.internal
+resolvConf: /run/node/resolv.conf
+clusterDomain: cluster.local
+# The node's own CoreDNS.
+clusterDNS: [169.254.20.10]
 volumePluginDir: /var/lib/kubelet/volume-plugins
 cgroupDriver: cgroupfs
 failCgroupV1: false

@@ -15,3 +15,4 @@ spec:
     nodeCpus: 0.5
     nodeMemory: 1Gi
     nodeDisk: 2Gi
+    podRange: 10.244.0.0/16

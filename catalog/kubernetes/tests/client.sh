@@ -1,12 +1,17 @@
 #!/usr/bin/env bash
 # Uses kubectl with the kubeconfig that a shell step fetched, through the API server's DNS name.
 set -euo pipefail
-export KUBECONFIG=$SCRATCH/kubeconfig
+export KUBECONFIG=${SCRATCH:-}/kubeconfig
 
 kubectl() { dist/bin/kubectl --server "https://$NAME" "$@"; }
 # Requests fail while the API server restarts.
 retry() { until "$@"; do sleep 2; done; }
 prints() { [[ $(kubectl "${@:2}") == *"$1"* ]]; }
+
+# Sends the query $1 to the web tier through a node port, and prints the lines that match $2.
+answers() {
+    { printf 'GET /cgi-bin/web?%s HTTP/1.0\r\n\r\n' "$1" >&3 && timeout 5 grep "$2" <&3; } 3<>"/dev/tcp/$NAME-nodes/80"
+}
 
 case $1 in
 host)
@@ -30,13 +35,15 @@ running)
     retry prints "hello from $2" logs "deployment/$2"
     retry prints "$2-" exec "deployment/$2" -- /busybox hostname
     ;;
-network)
-    # The pod resolves a Kelson service and connects to it.
-    zone=$(tr / '\n' <<<"$KELSON_NAMESPACE" | tac | paste -sd .)
-    address=$(kubectl exec "deployment/$2" -- /busybox nslookup -type=a "$NAME.$zone.kelson.internal" |
-        awk '/^Address/ {last = $2} END {print last}')
-    prints '400 Bad Request' exec -i "deployment/$2" -- /busybox nc "$address" 443 <<<$'GET / HTTP/1.0\r\n\r'
+# The store sees the address of the pod on the other node.
+shop) retry answers peer '^10[.]244[.]0[.][1-9]' ;;
+drill-write)
+    for ((id = 0; ; id++)); do
+        answers "$KELSON_TASK_ID-$id" '^ack ' || true
+        sleep 0.2
+    done
     ;;
+drill-read) retry answers list '^has ' ;;
 capacity) prints 768Mi get node node-0 -o 'jsonpath={.status.allocatable.memory}' ;;
 *) exit 2 ;;
 esac

@@ -3,7 +3,8 @@ kind: PackageTest
 metadata: {name: smoke}
 spec:
   format: 2
-  set: {nodes: 0}
+  # This etcd needs no compilation.
+  set: {nodes: 0, etcd.version: "3.4.16"}
   client: client.yaml
   timeout: 20m
   steps:
