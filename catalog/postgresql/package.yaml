@@ -2,7 +2,7 @@ apiVersion: kelson/v1
 kind: Package
 metadata: {name: postgresql}
 spec:
-  version: 2.0.1
+  version: 2.1.0
   description: A relational database with Patroni failover, TLS, backups and point-in-time recovery.
   homepage: https://www.postgresql.org
   license: PostgreSQL
@@ -24,6 +24,10 @@ spec:
     user: {type: string, pattern: "[a-z_][a-z0-9_]{0,62}", description: The application's role.}
     database: {type: string, pattern: "[a-z_][a-z0-9_]{0,62}", description: The application's database.}
     requireTls: {type: boolean, description: Rejects connections without TLS.}
+    certificates:
+      type: string
+      enum: ["", workload]
+      description: "What servers present to clients: workload certificates, or if empty, those of the generated CA."
     backupStore: {type: string, description: BackupStore for dumps of all roles and databases. Empty disables them.}
     backupSchedule: {type: string, description: "When to dump, as a cron expression in UTC."}
     lenientRestore: {type: boolean, description: "Loads a restored dump with `public` on the search path, and skips statements that fail."}
@@ -61,7 +65,7 @@ spec:
       generate: template
       template: "postgresql://$(vars.user):$(secrets.app-password)@primary.$(vars.name).$(zone).kelson-task.internal:5432/$(vars.database)?sslmode=require"
       description: The application's read-write connection URL.
-    ca: {generate: certificateAuthority, rotate: [dev, production, production-v1], description: Signs the servers' certificates.}
+    ca: {generate: certificateAuthority, rotate: [dev, production, production-v1], description: Signs the servers' certificates if `certificates` is empty.}
     ca-cert: {generate: template, template: "$(secrets.ca)", description: "The CA's certificate without its key, for clients."}
     archive-key: {generate: password, rotate: [], description: The archive's secret access key. Replace it with yours.}
   dependencies:
@@ -76,9 +80,13 @@ spec:
       set: {application: false}
       profiles: {production: production-v1}
       note: Only `--profile production` migrates this instance to Patroni; see the package's README.
+    - before: 2.1.0
+      set: {requireTls: false, certificates: ""}
+      note: This instance keeps its TLS settings. To require TLS with workload certificates, see the package's README.
   connect:
     - {label: Primary, workload: "Stateful/$(vars.name)", port: sql, subset: primary}
     - {label: User and database, text: postgres}
     - {label: Password, secret: password}
     - {label: Read-only, workload: "Stateful/$(vars.name)", port: sql, subset: followers, when: etcd}
     - {label: Application URL, secret: app-url, when: application}
+    - {label: TLS CA, text: kelson workload-ca show, when: certificates}

@@ -10,6 +10,6 @@ spec:
     sandbox: isolated
     env: {NAME: "$(vars.name)", ARCHIVE_URL: "$(vars.archiveUrl)"}
     files: [{path: archive-check.sh, source: ./archive-check.sh}]
-  resources: {cpus: 0.01, memory: 32Mi}
+  resources: {cpus: 0.05, memory: 32Mi}
   readiness: {command: {command: bash, args: [archive-check.sh]}, interval: 15s, timeout: 15s, failures: 1}
   update: {minHealthyTime: 100ms, onFailure: pause, progressDeadline: 1m}

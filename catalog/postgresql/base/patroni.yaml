@@ -70,7 +70,7 @@ spec:
   tasks:
     - name: server
       group: postgresql
-      run: {<<: *patroni, args: [patroni.sh, serve]}
+      run: {<<: *patroni, args: [patroni.sh, serve], certificate: {path: "$(vars.certificates)", signal: SIGHUP}}
       resources: {cpus: $(vars.cpus), memory: $(vars.memory)}
       ports:
         - {name: sql, servicePort: 5432}
@@ -107,7 +107,7 @@ spec:
     - name: converge
       group: postgresql
       goal: finish
-      run: {<<: *patroni, args: [patroni.sh, converge]}
+      run: {<<: *patroni, args: [patroni.sh, converge], certificate: {path: "$(vars.certificates)"}}
       resources: {memory: 192Mi}
     - name: password
       group: postgresql

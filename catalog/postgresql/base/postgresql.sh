@@ -48,12 +48,21 @@ issue_certificate() (
         2>openssl.log || fail "cannot issue a certificate from $1: $(<openssl.log)"
 )
 
+enable_tls() { printf "ssl = on\nssl_cert_file = '%s'\nssl_key_file = '%s'\n" "$PWD/$1" "$PWD/$2" >>generated.conf; }
+
 configure() {
     local mib=${MEMORY%[MG]i}
     [[ $MEMORY == *Mi ]] || mib=$((mib * 1024))
     printf 'shared_buffers = %dMB\neffective_cache_size = %dMB\n' $((mib / 4)) $((mib * 3 / 4)) >generated.conf
-    if issue_certificate ca.pem server; then
-        printf "ssl = on\nssl_cert_file = '%s'\nssl_key_file = '%s'\n" "$PWD"/server.{crt,key} >>generated.conf
+    if [[ -d workload ]]; then
+        # A renewal must not end a long copy or restore. The server installs its own handler.
+        trap '' HUP
+        local key=workload/tls.key
+        # In some containers it is world-readable, which PostgreSQL rejects. A renewal keeps the key.
+        [[ $(stat -Lc %a $key) == 600 ]] || { install -m 600 $key server.key && key=server.key; }
+        enable_tls workload/tls.crt $key
+    elif issue_certificate ca.pem server; then
+        enable_tls server.crt server.key
     else
         # An upgraded instance may have an image without OpenSSL 3, and must keep serving.
         [[ $REQUIRE_TLS != true ]] || exit 1

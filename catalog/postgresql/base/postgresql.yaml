@@ -48,7 +48,7 @@ spec:
             dump: {command: bash, args: [postgresql.sh, dump], file: dump.sql}
     - name: server
       group: postgresql
-      run: {<<: *run, args: [standalone.sh, serve]}
+      run: {<<: *run, args: [standalone.sh, serve], certificate: {path: "$(vars.certificates)", signal: SIGHUP}}
       resources: {cpus: $(vars.cpus), memory: $(vars.memory)}
       ports: [{name: sql, servicePort: 5432}]
       volumes: *volumes

@@ -65,6 +65,11 @@ inherit_limits() {
     done
 }
 
+# A server that is being created, upgraded or recovered refuses connections at once.
+check_responds() {
+    [[ $(LC_ALL=C PGCONNECT_TIMEOUT=15 sql -c '' 2>&1) != *'timeout expired'* ]] || fail "the server hangs"
+}
+
 case $1.$ROLE in
 init.primary)
     [[ -d $PGDATA || -d data/upgraded ]] || create
@@ -111,8 +116,9 @@ ready.follower)
     [[ -z $state ]] || echo "${state%|*}" >position
     [[ $state == *'|t' ]] || { echo "the standby has not caught up" && exit 1; }
     ;;
-healthy.primary) ;;
+healthy.primary) check_responds ;;
 healthy.follower)
+    check_responds
     # A restart takes a new copy.
     if [[ $(sql -c 'select count(*) from pg_stat_wal_receiver' 2>/dev/null) == 0 ]] && major=$(primary_major); then
         [[ $major == "$(<"$PGDATA/PG_VERSION")" ]] || fail "the primary has another major version"

@@ -16,7 +16,8 @@ spec:
     application: true
     user: app
     database: app
-    requireTls: false
+    requireTls: true
+    certificates: workload
     lenientRestore: false
     backupStore: ""
     backupSchedule: "@daily"

@@ -27,10 +27,11 @@ verify)
 sql) sql "$2" ;;
 is) expect "$(sql "$2")" "$3" ;;
 standbys) until [[ $(sql "select count(*) from pg_stat_replication where sync_state = '$2'") == "$3" ]]; do sleep 0.5; done ;;
+plaintext-login) PGSSLMODE=disable sql 'select 1' ;;
 login) PGUSER=$2 PGPASSWORD=$3 PGDATABASE=postgres sql 'select 1' ;;
 application)
     unset PGPASSWORD
-    PGSSLROOTCERT=ca.crt dist/bin/psql -XAtq -v ON_ERROR_STOP=1 "${URL/%require/verify-full}" \
+    PGSSLROOTCERT=${CERTIFICATES:-.}/ca.crt dist/bin/psql -XAtq -v ON_ERROR_STOP=1 "${URL/%require/verify-full}" \
         -c 'create table if not exists carts (id int)' -c 'insert into carts values (1)' \
         -c "select count(*), current_setting('is_superuser') from carts" >found
     expect "$(<found)" "$2|off"

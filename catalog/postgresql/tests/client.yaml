@@ -12,6 +12,8 @@ spec:
       VERSION: "$(vars.version)"
       PGPASSWORD: {secretRef: "$(vars.name)-password"}
       URL: {secretRef: "$(vars.name)-app-url"}
+      CERTIFICATES: "$(vars.certificates)"
+    certificate: {path: workload}
     files:
       - {path: ca.crt, secretRef: "$(vars.name)-ca-cert"}
       - {path: client.sh, source: ./client.sh}

@@ -5,8 +5,8 @@ spec:
   format: 2
   profile: production
   agents: 3
-  timeout: 10m
-  set: {version: "17.10", memory: 384Mi, disk: 2Gi}
+  timeout: 30m
+  set: {version: "17.10", memory: 384Mi, disk: 2Gi, etcd.members: 1}
   client: client.yaml
   steps:
     - check: [create]

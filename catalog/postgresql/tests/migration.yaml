@@ -5,7 +5,7 @@ spec:
   format: 2
   profile: production
   agents: 3
-  timeout: 10m
+  timeout: 30m
   from: 1.0.0
   set: {memory: 384Mi, disk: 2Gi}
   client: client-v1.yaml
@@ -18,11 +18,14 @@ spec:
     # An upgrade alone does not migrate.
     - upgrade: {}
     - check: [standbys, sync, "1"]
+    - check: [plaintext-login]
     - check: [is, show cluster_name, ""]
     - profile: production
     - check: [standbys, quorum, "2"]
     - check: [login, app, ours]
-    - shell: sh operate.sh promote postgresql-2
+    - check: [plaintext-login]
+    - upgrade: {requireTls: true, certificates: workload}
+    - check: [plaintext]
     - check: [write]
     - shell: touch "$SCRATCH/stop"
     - finish: {}

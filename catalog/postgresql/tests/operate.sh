@@ -32,7 +32,7 @@ add-store)
     cat >kelson/store.yaml <<END
 apiVersion: kelson/v1
 kind: BackupStore
-metadata: {name: local}
+metadata: {name: local, namespace: $KELSON_NAMESPACE}
 spec: {url: "file://$SCRATCH/store", password: {secretRef: backup-key}}
 END
     commit "Add a store"

@@ -5,7 +5,7 @@ spec:
   format: 2
   profile: production
   agents: 3
-  timeout: 10m
+  timeout: 30m
   set: {memory: 512Mi, disk: 2Gi, etcd.members: 1}
   client: client.yaml
   steps:

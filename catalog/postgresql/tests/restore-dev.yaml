@@ -4,6 +4,7 @@ metadata: {name: restore-dev}
 spec:
   format: 2
   profile: dev
+  set: {certificates: ""}
   client: client.yaml
   steps:
     - shell: sh operate.sh add-store
@@ -17,7 +18,7 @@ spec:
     - check: [sql, drop role reports]
     - check: [sql, drop database app]
     # The passwords in git win over those in the backup.
-    - shell: kelson package upgrade postgresql --rotate password --wait
+    - shell: kelson package upgrade postgresql --rotate password --rotate ca --wait
     - shell: kelson backup restore Stateful/postgresql --yes --wait
     - wait: {}
     - check: [verify]

@@ -10,6 +10,9 @@ spec:
     - check: [create]
     - check: [write]
     - check: [application, "1"]
+    - check: [plaintext]
+    - shell: kelson workload-ca rotate --wait
+    - check: [application, "2"]
     - upgrade: {replicas: 2, config: max_connections = 200}
     - check: [standbys, sync, "1"]
     - upgrade: {version: "18.6", upgradeFrom: "17.10", config: ""}

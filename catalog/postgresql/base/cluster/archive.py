@@ -13,11 +13,13 @@ import time
 from datetime import UTC, datetime
 from importlib import import_module
 from typing import Any
+from urllib.parse import urlsplit
 
 from clients import ERRORS, sql
 from settings import (
     ENV,
     PGDATA,
+    TASK,
     VOLUME,
     OperationError,
     ScriptError,
@@ -174,10 +176,18 @@ def print_backups(instance: str) -> None:
             print(json.dumps({"history": history, "id": name, "unreadable": True}))
 
 
+def trust_workload_ca() -> None:
+    """No public CA signs the name of a store inside the cluster."""
+    host, ca = urlsplit(ENV["ARCHIVE_ENDPOINT"]).hostname or "", TASK / "workload/ca.crt"
+    if host.endswith((".kelson.internal", ".kelson-task.internal")) and ca.exists():
+        ENV.setdefault("AWS_CA_BUNDLE", str(ca))
+
+
 def main(command: str, *arguments: str) -> None:
     check_options()
     if not ENV["ARCHIVE_URL"]:
         raise OperationError("the option archiveUrl is not set")
+    trust_workload_ca()
     own = (ENV["NAME"], own_history())
     source = (ENV["RECOVER_FROM"], ENV.get("RECOVER_HISTORY", ""))
     if command == "list":

@@ -166,9 +166,18 @@ def terminate(*_: object) -> None:
     sys.exit(0)
 
 
+def load_renewed_certificate(*_: object) -> None:
+    """A server that is not running reads the files at its next start."""
+    if (PGDATA / "postmaster.pid").exists():
+        subprocess.call(["pg_ctl", "reload", "--silent"])
+
+
 def main() -> None:
     os.umask(0o077)
     signal.signal(signal.SIGTERM, terminate)
+    # Its process ID may be another program's by now.
+    (PGDATA / "postmaster.pid").unlink(missing_ok=True)
+    signal.signal(signal.SIGHUP, load_renewed_certificate)
     try:
         archive.check_options()
         server = Server()
