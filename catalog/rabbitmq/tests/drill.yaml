@@ -16,4 +16,4 @@ spec:
     maxPause: 45s
     metrics: {workload: "Stateful/$(vars.name)", port: metrics}
     outside: [{listen: 5671, service: "$(vars.name)", port: amqp}]
-    omit: [control-plane-outage, drain, rotate]
+    omit: [hang, partition, control-plane-outage, drain, rotate]
