@@ -1,21 +1,31 @@
 #!/usr/bin/env bash
-# Usage: seaweedfs.sh master | volume | gateway | repair | has-leader | evacuate | shell [COMMAND...]
+# Usage: seaweedfs.sh master | volume | gateway | repair | has-leader | serves | evacuate | shell [COMMAND...]
 set -euo pipefail
 umask 077
 PATH="$PWD/env/bin:$PATH"
-zone=$(echo "$KELSON_NAMESPACE" | tr / '\n' | tac | paste -sd .)
+zone=
+for label in ${KELSON_NAMESPACE//\// }; do zone=$label${zone:+.$zone}; done
 domain=$NAME.$zone.kelson-task.internal
-seeds=$(seq -s , -f "master-%g.$domain:9333" 0 $((MASTERS - 1)))
+seeds=$(seq -s , -f "master-%g.$domain:9333.19333" 0 $((MASTERS - 1)))
 # With any other address, a server also listens on localhost, in part without TLS.
 bind=0.0.0.0
 [ "$HOST" != 127.0.0.1 ] || bind=$HOST
 addresses=(-ip "$MEMBER.$domain" -ip.bind "$bind")
+metrics=(-metricsIp "$bind" -metricsPort "${PORT_METRICS:-0}")
 
 issue_certificate() { # CA NAME
     openssl x509 -in "$1.pem" -out "$1.crt"
     openssl req -config /dev/null -x509 -CA "$1.pem" -CAkey "$1.pem" -days 3650 -subj "/CN=$MEMBER" \
         -newkey ec -pkeyopt ec_paramgen_curve:P-256 -noenc -keyout "$2.key" -out "$2.crt" \
         -addext extendedKeyUsage=serverAuth,clientAuth -addext "subjectAltName=DNS:*.$domain" 2>&1 | sed '/^-*$/d'
+}
+
+# The chain is member, ca, root-ca, and both CAs are trusted. So old and new members accept each
+# other while one CA is rotated. The root is signed again to lift its path length of 0.
+cross_sign() {
+    echo basicConstraints=critical,CA:true >root.ext
+    openssl x509 -in root-ca.pem -key root-ca.pem -preserve_dates -extfile root.ext >>ca.crt
+    openssl x509 -in ca.pem -CA root-ca.pem -CAkey root-ca.pem -preserve_dates >>member.crt
 }
 
 # SeaweedFS acknowledges an S3 write without fsync. Files inherit this attribute.
@@ -25,35 +35,81 @@ write_synchronously() {
 
 # Ends when one of the background processes does.
 supervise() {
-    trap 'kill $(jobs -p); wait' TERM
+    trap 'kill $(jobs -p); wait; exit' TERM
     wait -n
 }
 
 # A master's Raft identity contains the port that it binds, so that cannot be its changing host
 # port. It binds the standard ports at a loopback address of its own, behind a relay.
-master_address() { echo "127.1.$((PORT / 256)).$((PORT % 256))"; }
+master_address() { echo "127.1.$((PORT_MASTER_RPC / 256)).$((PORT_MASTER_RPC % 256))"; }
 
 master() {
-    local peers=$seeds
+    local peers=$seeds replication=00$((COPIES - 1))
+    [ "$SPREAD" = node ] || replication=0$((COPIES - 1))0
     ((MASTERS > 1)) || peers=none
-    socat "TCP4-LISTEN:$PORT,bind=$bind,fork,reuseaddr,nodelay,keepalive,backlog=128" "TCP4:$(master_address):19333,nodelay" &
+    # The master assigns writes to a lost volume server until its connection ends.
+    local keepalive=keepalive,keepidle=6,keepintvl=2,keepcnt=3
+    socat "TCP4-LISTEN:$PORT_MASTER_RPC,bind=$bind,fork,reuseaddr,nodelay,$keepalive,backlog=128" \
+        "TCP4:$(master_address):19333,nodelay" &
     weed -logtostderr master -ip "$MEMBER.$domain" -ip.bind "$(master_address)" -peers "$peers" \
         -port 9333 -mdir "$(mktemp -dp /tmp)" -disableHttp -telemetry=false -electionTimeout 2s \
-        -defaultReplication "00$((COPIES - 1))" -volumeSizeLimitMB 1024 &
+        -defaultReplication "$replication" -volumeSizeLimitMB 1024 "${metrics[@]}" &
     supervise
 }
 
-has_leader() {
-    local status
-    status=$(printf 'GET /cluster/status HTTP/1.0\r\n\r\n' | socat -t 5 - \
-        "OPENSSL:$(master_address):9333,cert=member.crt,key=member.key,cafile=ca.crt,commonname=$MEMBER.$domain")
-    [[ $status == *'"Leader":"'* ]]
+get() { # ADDRESS PATH
+    printf 'GET %s HTTP/1.0\r\n\r\n' "$2" | socat -d0 -t 5 - \
+        "OPENSSL:$1,cert=member.crt,key=member.key,cafile=ca.crt,commonname=$MEMBER.$domain"
+}
+
+has_leader() { [[ $(get "$(master_address):9333" /cluster/status) == *'"Leader":"'* ]]; }
+
+# The filer's check reads the metadata store. The S3 server opens its RPC port last.
+serves() {
+    : <>"/dev/tcp/127.0.0.1/$PORT_S3_RPC"
+    [[ $(get "127.0.0.1:$PORT_FILER" /healthz) == HTTP/1.?\ 200* ]] || { echo "the filer cannot read its metadata" && exit 1; }
+}
+
+# Backups have no indexes, and can end within an object. An index appears only when it is complete.
+rebuild_indexes() {
+    local file
+    for file in data/*.dat; do
+        [[ -s $file && ! -f ${file%.dat}.idx && ! -f ${file%.dat}.note ]] || continue
+        rm -rf data/rebuild && mkdir data/rebuild
+        ln "$file" data/rebuild/
+        weed -logtostderr fix -ignoreError data/rebuild
+        mv data/rebuild/*.idx data/
+    done
+    rm -rf data/rebuild
 }
 
 volume() {
+    local rack=
+    [ "$SPREAD" = node ] || rack=${KELSON_ZONE:-$MEMBER}
     write_synchronously
-    exec weed -logtostderr volume "${addresses[@]}" -master "$seeds" -port "$PORT_VOLUME" \
+    rebuild_indexes
+    exec weed -logtostderr volume "${addresses[@]}" "${metrics[@]}" -master "$seeds" -rack "$rack" -port "$PORT_VOLUME" \
         -port.grpc "$PORT_VOLUME_RPC" -dir data/ -max 10000 -minFreeSpace 1GiB -preStopSeconds 2
+}
+
+start_s3() {
+    local flags
+    read -ra flags <<<"$S3_FLAGS"
+    [ "$TLS" = false ] || flags+=(-cert.file tls/tls.crt -key.file tls/tls.key)
+    loaded=$(<tls/tls.crt)
+    weed -logtostderr s3 -filer "$MEMBER.$domain:$PORT_FILER.$PORT_FILER_RPC" -ip.bind "$bind" -port "$PORT_S3" \
+        -port.grpc "$PORT_S3_RPC" -port.iceberg 0 -concurrentUploadLimitMB 128 -allowDeleteBucketNotEmpty=false \
+        "${metrics[@]}" "${flags[@]}" &
+    s3=$!
+}
+
+# The server reloads its certificate every five hours, which is too late only in a rotation of the CA.
+follow_rotation() {
+    [[ $TLS == true && $(<tls/tls.crt) != "$loaded" && $(<tls/ca.crt) == *BEGIN*BEGIN* ]] || return 0
+    sleep $((ORDINAL * 4))
+    kill "$s3"
+    wait "$s3" || true
+    start_s3
 }
 
 gateway() {
@@ -75,9 +131,14 @@ END
     fi
     # Two processes, because the filer's embedded S3 server assumes the default gRPC port.
     weed -logtostderr filer "${addresses[@]}" -master "$seeds" -port "$PORT_FILER" -port.grpc "$PORT_FILER_RPC" &
-    weed -logtostderr s3 -filer "$MEMBER.$domain:$PORT_FILER.$PORT_FILER_RPC" -ip.bind "$bind" -port "$PORT_S3" \
-        -port.grpc "$PORT_S3_RPC" -port.iceberg 0 -concurrentUploadLimitMB 128 -allowDeleteBucketNotEmpty=false &
-    supervise
+    local filer=$!
+    start_s3
+    trap : HUP
+    while kill -0 "$filer" && kill -0 "$s3"; do
+        follow_rotation
+        supervise || true
+    done
+    exit 1
 }
 
 shell() {
@@ -96,6 +157,10 @@ copy_counts() {
 # The masters can do this too, but wait forever for a server that fails meanwhile.
 repair() {
     local counts previous=$COPIES round
+    until [ "$SPREAD" = node ] || (($(LIMIT=30s shell cluster.ps | grep -cF "* rack:") >= COPIES)); do
+        echo "waiting for volume servers in $COPIES zones; with fewer zones, install with spread=node" >&2
+        sleep 5
+    done
     for ((round = 1; ; round++)); do
         counts=$(copy_counts) || counts=0
         counts=${counts:-$COPIES}
@@ -136,9 +201,13 @@ evacuate() {
     [ -z "$node" ] || { echo "$MEMBER still has data" >&2 && exit 1; }
 }
 
-[ -f member.crt ] || issue_certificate ca member
 case $1 in
-master | volume | gateway | repair | evacuate | shell) "$@" ;;
+master | volume | gateway | repair | evacuate)
+    issue_certificate ca member
+    cross_sign
+    "$1"
+    ;;
+serves | shell) "$@" ;;
 has-leader) has_leader ;;
 *) echo "unknown command: $1" >&2 && exit 2 ;;
 esac

@@ -8,6 +8,9 @@ spec:
     version: "4.18"
     servers: 1
     copies: 1
+    spread: node
+    tls: false
+    s3Flags: ""
     accessKey: admin
     cpus: 0.1
     memory: 512Mi

@@ -7,7 +7,9 @@ spec:
     command: bash
     args: [client.sh]
     dns: cluster
+    certificate: {path: tls}
     env:
+      TLS: "$(vars.tls)"
       NAME: "$(vars.name)"
       AWS_ACCESS_KEY_ID: "$(vars.accessKey)"
       AWS_SECRET_ACCESS_KEY: {secretRef: "$(vars.name)-secret-key"}

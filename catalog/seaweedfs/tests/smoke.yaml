@@ -4,9 +4,10 @@ metadata: {name: smoke}
 spec:
   format: 2
   client: client.yaml
+  timeout: 10m
   steps:
     - check: [init]
-    - check: [anonymous]
+    - check: [drill-anonymous]
     - check: [write, first]
     - kill: {workload: "Stateful/$(vars.name)", slot: 0}
     - kill: {workload: "Stateful/$(vars.name)", slot: 100}
