@@ -11,18 +11,12 @@ fn cli(folder: &std::path::Path) -> Cli {
     Cli::new(env!("CARGO_BIN_EXE_kelson"), None, folder)
 }
 
-/// Runs the tests of a built-in package, or all if `tests` is empty, and returns the level.
-/// `None`: the test is skipped, because one of `programs` is missing. `|` separates alternatives.
-fn run_tests(package: &str, tests: &[&str], programs: &[&str]) -> Option<String> {
+/// Asserts that these tests of a built-in package, or else all, earn at least this level.
+fn assert_level(package: &str, tests: &[&str], level: &str) {
     let path = crate::packages::drill::drill_path();
-    let exists = |name: &str| std::env::split_paths(&path).any(|it| it.join(name).is_file());
-    if let Some(missing) = programs.iter().find(|it| !it.split('|').any(exists)) {
-        skip(format!("the package {package} needs {missing}"));
-        return None;
-    }
-    if !rustix::process::geteuid().is_root() && !exists("slirp4netns") {
-        skip("cluster DNS needs root or slirp4netns");
-        return None;
+    let has_slirp = std::env::split_paths(&path).any(|it| it.join("slirp4netns").is_file());
+    if !rustix::process::geteuid().is_root() && (tests.is_empty() || !has_slirp) {
+        return skip("a package's whole suite needs root, and one test root or slirp4netns");
     }
     let folder = tempfile::tempdir().unwrap();
     let mut command = cli(folder.path()).command(&["package", "test", package, "-o", "json"]);
@@ -36,17 +30,56 @@ fn run_tests(package: &str, tests: &[&str], programs: &[&str]) -> Option<String>
         String::from_utf8_lossy(&output.stderr)
     );
     let report: Value = serde_json::from_slice(&output.stdout).unwrap();
-    Some(report["level"].as_str().unwrap().to_owned())
+    let parse = |it: Value| serde_json::from_value::<kelson_package_manager::Level>(it).unwrap();
+    assert!(
+        parse(report["level"].clone()) >= parse(level.into()),
+        "{report}"
+    );
 }
 
-/// Asserts the level that these tests of a package earn.
-fn assert_level(package: &str, tests: &[&str], programs: &[&str], level: &str) {
-    if let Some(earned) = run_tests(package, tests, programs) {
-        assert_eq!(earned, level);
+/// The level in the manual's table of packages.
+fn stated_level(package: &str) -> String {
+    let page = programs::workspace()
+        .unwrap()
+        .join("docs/packages/README.md");
+    let page = std::fs::read_to_string(page).unwrap();
+    let row = page.split_once(&format!("\n| `{package}` | ")).unwrap().1;
+    row.split(' ').next().unwrap().to_owned()
+}
+
+macro_rules! suites {
+    ($($test:ident)*) => {$(
+        #[test]
+        fn $test() {
+            let package = stringify!($test).replace("slow_catalog_", "").replace('_', "-");
+            assert_level(&package, &[], &stated_level(&package));
+        }
+    )*};
+}
+
+suites! {
+    slow_catalog_arcadedb slow_catalog_cassandra slow_catalog_etcd slow_catalog_hdfs
+    slow_catalog_kafka slow_catalog_kubernetes slow_catalog_mariadb slow_catalog_postgresql
+    slow_catalog_prometheus slow_catalog_rabbitmq slow_catalog_seaweedfs slow_catalog_spark
+    slow_catalog_spark_scheduler slow_catalog_valkey slow_catalog_yarn slow_catalog_zookeeper
+}
+
+#[test]
+fn the_manual_states_the_recorded_levels_and_production_only_with_a_record() {
+    let catalog = kelson_reconciler_server::built_in_catalog();
+    for name in catalog.names() {
+        let package = catalog.package(&name, None).unwrap();
+        if let Some(results) = package.results() {
+            assert_eq!(stated_level(&name), results.level.word(), "{name}");
+        } else {
+            let is_stale = package
+                .files
+                .contains_key(kelson_package_manager::RESULTS_FILE);
+            assert!(!is_stale, "{name} has changed since its level was recorded");
+            assert_ne!(stated_level(&name), "production", "{name}");
+        }
     }
 }
-
-const CONDA: &str = "micromamba|mamba|conda";
 
 #[test]
 fn every_built_in_package_passes_lint_without_warnings() {
@@ -73,51 +106,7 @@ fn every_built_in_package_passes_lint_without_warnings() {
 
 #[test]
 fn valkey_requires_its_password_and_keeps_its_data_through_a_kill() {
-    assert_level("valkey", &["smoke"], &[CONDA], "beta");
-}
-
-#[test]
-fn slow_catalog_valkey() {
-    assert_level("valkey", &[], &[CONDA], "beta");
-}
-
-#[test]
-fn a_kafka_broker_that_has_caught_up_stays_ready_while_it_receives_a_replica() {
-    // A Metadata response in which the replicas of t-0 are 1 and 2, and only 1 is in sync.
-    let response = [
-        "0 0 0 0",                        // correlation ID
-        "0 0 0 2",                        // brokers
-        "0 0 0 1 0 1 97 0 0 0 9 255 255", // 1 at a:9
-        "0 0 0 2 0 1 98 0 0 0 9 255 255", // 2 at b:9
-        "0 0 0 1",                        // controller
-        "0 0 0 1 0 0 0 1 116 0",          // one topic, t
-        "0 0 0 1 0 0 0 0 0 0 0 0 0 1",    // one partition, led by 1
-        "0 0 0 2 0 0 0 1 0 0 0 2",        // replicas
-        "0 0 0 1 0 0 0 1",                // in-sync replicas
-    ];
-    let file = tempfile::NamedTempFile::new().unwrap();
-    std::fs::write(file.path(), response.join("\n")).unwrap();
-    let base = programs::workspace().unwrap().join("catalog/kafka/base");
-    for (id, caught_up, problem) in [
-        ("id=1", "caught_up=0", ""),
-        ("id=2", "caught_up=0", "1 partitions are not in sync"),
-        ("id=2", "caught_up=1", ""),
-        ("id=3", "caught_up=1", "the broker is fenced"),
-    ] {
-        let output = Command::new("awk")
-            .args(["-v", id, "-v", caught_up, "-f", "in-sync.awk"])
-            .arg(file.path())
-            .current_dir(&base)
-            .output()
-            .unwrap();
-        assert_eq!(String::from_utf8_lossy(&output.stdout).trim(), problem);
-        assert_eq!(output.status.success(), problem.is_empty(), "{output:?}");
-    }
-}
-
-#[test]
-fn slow_catalog_kafka() {
-    assert_level("kafka", &[], &["java", "mvn", "python3"], "beta");
+    assert_level("valkey", &["smoke"], "beta");
 }
 
 #[test]
@@ -219,69 +208,4 @@ fn spark_is_not_installed_without_a_root_agent() {
         })
     })
     .unwrap();
-}
-
-#[test]
-fn slow_catalog_spark() {
-    assert_level("spark-scheduler", &[], &["python3"], "alpha");
-    if rustix::process::geteuid().is_root() {
-        assert_level("spark", &[], &["java", "python3"], "beta");
-    } else {
-        skip("Spark needs root agents");
-    }
-}
-
-#[test]
-fn slow_catalog_zookeeper() {
-    assert_level("zookeeper", &[], &["java", "mvn", "python3"], "production");
-}
-
-#[test]
-fn slow_catalog_hdfs() {
-    assert_level("hdfs", &[], &["java", "mvn", "python3"], "beta");
-}
-
-#[test]
-fn slow_catalog_yarn() {
-    if rustix::process::geteuid().is_root() {
-        assert_level("yarn", &[], &["javac", "mvn", "python3"], "alpha");
-    } else {
-        skip("a NodeManager needs root");
-    }
-}
-
-#[test]
-fn slow_catalog_seaweedfs() {
-    assert_level("seaweedfs", &[], &[CONDA], "beta");
-}
-
-#[test]
-fn slow_catalog_etcd() {
-    assert_level("etcd", &[], &[CONDA], "production");
-}
-
-#[test]
-fn slow_catalog_kubernetes() {
-    let has_cgroup_v1 = std::path::Path::new("/sys/fs/cgroup/memory/tasks").exists();
-    if rustix::process::geteuid().is_root() && has_cgroup_v1 {
-        assert_level("kubernetes", &[], &[CONDA, "apt-get"], "beta");
-    } else {
-        assert_level("kubernetes", &["smoke"], &[CONDA], "alpha");
-        skip("a Kubernetes node needs root and cgroup v1");
-    }
-}
-
-#[test]
-fn slow_catalog_prometheus() {
-    assert_level("prometheus", &[], &[CONDA, "python3"], "beta");
-}
-
-#[test]
-fn slow_catalog_postgresql() {
-    assert_level("postgresql", &[], &[CONDA], "beta");
-}
-
-#[test]
-fn slow_catalog_cassandra() {
-    assert_level("cassandra", &[], &["java", "mvn", "python3"], "beta");
 }

@@ -28,7 +28,7 @@ impl Level {
         let is_spread = |it: &PackageTest| it.profile == PRODUCTION && it.agents >= 3;
         let episodes = |it: &PackageTest| it.drill.as_ref().map(|it| it.episodes());
         let is_resilient = |it: &&PackageTest| {
-            it.checks_after(|it| matches!(it, Step::Kill(_) | Step::Replace(_)))
+            it.checks_after(|it| matches!(it, Step::Kill(_) | Step::KillAll(_) | Step::Replace(_)))
                 || episodes(it).is_some_and(|it| it.contains(&Episode::NodeLoss))
         };
         let mut resilient = passed.iter().filter(is_resilient).peekable();

@@ -89,7 +89,8 @@ fn an_unreachable_agent_does_not_hide_the_logs_of_other_tasks() {
         until(|| logs().stdout, |it| it.matches("hello").count() == count);
     }
     members.kill_agent(0).unwrap();
-    until(|| logs().stderr, |it| it.contains("K0321"));
+    let code = kelson_model::code::Code::LogsUnavailable.to_string();
+    until(|| logs().stderr, |it| it.contains(&code));
     let partial = logs();
     assert!(
         partial.code != Some(0) && partial.stdout.contains("hello"),

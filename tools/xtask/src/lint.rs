@@ -89,6 +89,11 @@ fn maven_projects(root: &Path, files: &Files<'_>) -> Result<()> {
     for (project, own) in files.maven.iter().filter(|it| *it.0 != JAVA_SDK) {
         let mut javac = Command::new("javac");
         javac.args(["-Xlint:all", "-Werror", "-d", "target/lint-classes"]);
+        // A package's program is no scheduler.
+        if project.starts_with("catalog/") {
+            program(root, &mut javac, own)?;
+            continue;
+        }
         // Generated files are found here.
         javac.arg("-sourcepath");
         javac.arg(format!("{JAVA_SDK}/src:{project}/src/main/java"));

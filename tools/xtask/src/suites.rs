@@ -23,6 +23,18 @@ pub(crate) struct Suite {
     pub(crate) prepare: fn(&Path, &mut Command) -> Result<()>,
 }
 
+/// The suite of a built-in package.
+macro_rules! catalog {
+    ($package:literal) => {
+        Suite {
+            name: concat!("catalog-", $package),
+            about: "checks that the package earns its stated level",
+            tests: &[concat!("slow_catalog_", $package)],
+            prepare: |_, _| Ok(()),
+        }
+    };
+}
+
 pub(crate) const SUITES: &[Suite] = &[
     Suite {
         name: "resolvers",
@@ -38,12 +50,14 @@ pub(crate) const SUITES: &[Suite] = &[
     },
     Suite {
         name: "languages",
-        about: "certifies the example schedulers, and the plain JavaScript and Java templates",
+        about: "certifies the example schedulers, and the templates that are slow to build",
         tests: &[
             "languages::the_example_in_",
             "languages::every_sdk_",
             "languages::javascript_goes_",
             "languages::java_goes_",
+            "languages::python_goes_",
+            "languages::typescript_goes_",
         ],
         prepare: |_, _| Ok(()),
     },
@@ -84,12 +98,6 @@ pub(crate) const SUITES: &[Suite] = &[
         about: "backs up to S3, restores and moves volumes, and enforces their sizes",
         tests: &["slow_data_"],
         prepare: |root, runner| add_tools(&["weed"], root, runner),
-    },
-    Suite {
-        name: "catalog-seaweedfs",
-        about: "checks the authentication of the SeaweedFS package, and replaces its nodes",
-        tests: &["slow_catalog_seaweedfs"],
-        prepare: |_, _| Ok(()),
     },
     Suite {
         name: "autoscale",
@@ -133,76 +141,25 @@ pub(crate) const SUITES: &[Suite] = &[
         tests: &["::slow_package_drill_"],
         prepare: |_, _| Ok(()),
     },
-    Suite {
-        name: "catalog-etcd",
-        about: "replaces, kills and upgrades the members of the etcd package",
-        tests: &["slow_catalog_etcd"],
-        prepare: |_, _| Ok(()),
-    },
-    Suite {
-        name: "catalog-zookeeper",
-        about: "replaces, kills and upgrades the servers of the ZooKeeper package",
-        tests: &["slow_catalog_zookeeper"],
-        prepare: |_, _| Ok(()),
-    },
-    Suite {
-        name: "catalog-hdfs",
-        about: "fails over the NameNodes of the HDFS package and replaces a node",
-        tests: &["slow_catalog_hdfs"],
-        prepare: |_, _| Ok(()),
-    },
-    Suite {
-        name: "catalog-yarn",
-        about: "runs a MapReduce job on the YARN and HDFS packages",
-        tests: &["slow_catalog_yarn"],
-        prepare: |_, _| Ok(()),
-    },
-    Suite {
-        name: "catalog-kafka",
-        about: "replaces, kills, upgrades and scales the brokers of the Kafka package",
-        tests: &["slow_catalog_kafka"],
-        prepare: |_, _| Ok(()),
-    },
-    Suite {
-        name: "catalog-kubernetes",
-        about: "runs pods on the Kubernetes package and kills its components",
-        tests: &["slow_catalog_kubernetes"],
-        prepare: |_, _| Ok(()),
-    },
-    Suite {
-        name: "catalog-prometheus",
-        about: "discovers and scrapes targets with the Prometheus package",
-        tests: &["slow_catalog_prometheus"],
-        prepare: |_, _| Ok(()),
-    },
-    Suite {
-        name: "catalog-postgresql",
-        about: "fails over, upgrades, backs up and restores the PostgreSQL package",
-        tests: &["slow_catalog_postgresql"],
-        prepare: |_, _| Ok(()),
-    },
-    Suite {
-        name: "catalog-cassandra",
-        about: "replaces, upgrades and restarts the members of a Cassandra ring",
-        tests: &["slow_catalog_cassandra"],
-        prepare: |_, _| Ok(()),
-    },
-    Suite {
-        name: "catalog-spark",
-        about: "scales the workers of the Spark package, and kills one and the master",
-        tests: &["slow_catalog_spark"],
-        prepare: |_, _| Ok(()),
-    },
+    catalog!("arcadedb"),
+    catalog!("cassandra"),
+    catalog!("etcd"),
+    catalog!("hdfs"),
+    catalog!("kafka"),
+    catalog!("kubernetes"),
+    catalog!("mariadb"),
+    catalog!("postgresql"),
+    catalog!("prometheus"),
+    catalog!("rabbitmq"),
+    catalog!("seaweedfs"),
+    catalog!("spark"),
+    catalog!("valkey"),
+    catalog!("yarn"),
+    catalog!("zookeeper"),
     Suite {
         name: "catalog-pipeline",
         about: "runs examples/streaming on two clusters from one commit",
         tests: &["slow_catalog_pipeline"],
-        prepare: |_, _| Ok(()),
-    },
-    Suite {
-        name: "catalog-valkey",
-        about: "fails over, upgrades, backs up and restores the Valkey package",
-        tests: &["slow_catalog_valkey"],
         prepare: |_, _| Ok(()),
     },
     Suite {

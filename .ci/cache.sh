@@ -1,0 +1,19 @@
+#!/usr/bin/env bash
+# Keeps the compiled third-party crates between runs on one machine. Kelson's own are always built.
+# Usage, in the repository's root: cache.sh restore|save
+set -euo pipefail
+directory=${KELSON_CI_CACHE-${XDG_CACHE_HOME:-$HOME/.cache}/kelson/ci}
+[ -n "$directory" ] || exit 0
+archive=$directory/crates-$(cat Cargo.lock Cargo.toml rust-toolchain.toml | sha256sum | cut -c-16).tar
+
+if [ "$1" = restore ] && [ -f "$archive" ] && [ ! -e target/debug ]; then
+    echo "not a cold build: third-party crates come from $archive"
+    tar -xf "$archive" || { rm -rf target/debug "$archive" && exit 1; }
+elif [ "$1" = save ] && [ ! -f "$archive" ]; then
+    mkdir -p "$directory"
+    rm -f "$directory"/crates-*.tar*
+    # Cargo compares modification times, whose fractions only this format keeps.
+    tar --format=posix -cf "$archive.part" --exclude='*kelson*' --exclude='xtask-*' \
+        target/debug/{.fingerprint,build} target/debug/deps/{lib*,*.d}
+    mv "$archive.part" "$archive"
+fi
