@@ -285,6 +285,7 @@ fn an_update_hands_the_role_over_before_it_stops_the_primary() {
 fn a_scale_down_keeps_a_member_until_it_is_decommissioned() {
     each_way(1, |world| {
         let mut spec = spec(true);
+        spec["tasks"][LEAVE as usize]["peers"] = json!(["db:sql"]);
         deploy(world, &spec);
         spec["groups"][0]["count"] = json!(2);
         world.commit(&[(DB, &spec)]);
@@ -292,7 +293,8 @@ fn a_scale_down_keeps_a_member_until_it_is_decommissioned() {
             assert_eq!(finish(world, (2, LEAVE), 1, "STOP_REASON"), "scaleDown");
         }
         world.says(DB, "Degraded CrashLoop");
-        finish(world, (2, LEAVE), 0, "MEMBER");
+        let peers = finish(world, (2, LEAVE), 0, "PEERS_DB_SQL");
+        assert_eq!(peers.matches(':').count(), 3, "{peers}");
         assert_eq!(running(world, SERVER).len(), 3);
         call(world, "complete", "db-2").unwrap();
         assert_eq!(world.slots(DB), [0, 1]);
@@ -338,8 +340,13 @@ fn a_total_loss_runs_the_deploy_plan_only_on_request() {
             &json!({"groups": [{"name": "db", "count": 2}], "tasks": [server(), format], "plans": plans, "minHealthyTime": "1s", "onTotalLoss": plan}),
         );
         (0..2).for_each(|slot| drop(finish(world, (slot, 1), 0, "MEMBER")));
-        for volume in Vec::from_iter(world.cluster.state.volumes.values().cloned()) {
+        let volumes = Vec::from_iter(world.cluster.state.volumes.values().cloned());
+        for volume in &volumes {
             world.set_agent(volume.agent, AgentState::Unreachable);
+        }
+        // The new nodes are there before the volumes are deleted, one at a time.
+        with_disks(world, 2);
+        for volume in volumes {
             world
                 .cluster
                 .request(Request::DeclareGone(DeclareGone {
@@ -353,9 +360,8 @@ fn a_total_loss_runs_the_deploy_plan_only_on_request() {
                     owned: true,
                 }))
                 .unwrap();
+            world.wait(2);
         }
-        with_disks(world, 2);
-        world.wait(2);
         assert_eq!(
             (running(world, 1).len(), world.slots(DB)),
             (formats, vec![0])

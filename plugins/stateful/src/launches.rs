@@ -231,10 +231,16 @@ impl ReconcilePass<'_, '_, '_> {
     /// The peer and primary variables that all instances of a task share.
     fn addresses(&self, task: &TaskType, has_role: bool) -> BTreeMap<String, String> {
         let mut all = BTreeMap::new();
+        let hook = self.spec.group(&task.group).map(|it| &it.decommission);
+        let is_leaving = hook.and_then(Option::as_ref) == Some(&task.name);
         for peers in &task.peers {
             let parts = peers.split_once(':');
             let (group, port) = parts.map_or((peers.as_str(), None), |(it, port)| (it, Some(port)));
-            let members = self.ledger.members.range(self.spec.slots(group));
+            // A member that leaves is beyond the count, and its hook needs its address too.
+            let members = self.ledger.members.range(match is_leaving {
+                true => self.spec.all_slots(group),
+                false => self.spec.slots(group),
+            });
             let peer_addresses: Vec<String> =
                 members.map(|(_, it)| peer_address(it, port)).collect();
             all.insert(variable("PEERS", peers), peer_addresses.join(","));

@@ -10,6 +10,7 @@ impl ReconcilePass<'_, '_, '_> {
     pub(crate) fn reconcile_members(&mut self) {
         let spec = self.spec;
         let is_reinstalled = self.ledger.members.is_empty() && !self.volume_nodes.is_empty();
+        let may_be_total_loss = self.may_be_total_loss();
         for group in &spec.groups {
             // A reinstall spans groups, because one group's volumes can depend on another's.
             let adopts = !spec.volumes(&group.name).is_empty()
@@ -18,7 +19,7 @@ impl ReconcilePass<'_, '_, '_> {
                 if !self.ledger.members.contains_key(&slot) {
                     self.add(group, slot, adopts);
                 }
-                self.replace(group, slot);
+                self.replace(group, slot, may_be_total_loss);
             }
         }
         self.redeploy_after_total_loss();
@@ -63,6 +64,16 @@ impl ReconcilePass<'_, '_, '_> {
                 }
             }
         }
+    }
+
+    /// Whether only members on lost nodes still have volumes, under `onTotalLoss: deploy`. A new
+    /// volume would then hide the total loss that deleting theirs completes.
+    fn may_be_total_loss(&self) -> bool {
+        let is_down = |it: &Member| it.is_lost || it.launched().any(|it| it.seen.is_unreachable);
+        let mut slots = self.volume_nodes.keys();
+        self.spec.on_total_loss == Some(TotalLoss::Deploy)
+            && !self.volume_nodes.is_empty()
+            && slots.all(|it| self.ledger.members.get(it).is_some_and(is_down))
     }
 
     /// The member that is being removed.
@@ -115,7 +126,7 @@ impl ReconcilePass<'_, '_, '_> {
 
     /// Re-creates a member whose volumes were deleted, or that has none and is marked for
     /// replacement.
-    fn replace(&mut self, group: &Group, slot: u32) {
+    fn replace(&mut self, group: &Group, slot: u32, may_be_total_loss: bool) {
         let Some(member) = self.ledger.members.get_mut(&slot) else {
             return;
         };
@@ -127,10 +138,10 @@ impl ReconcilePass<'_, '_, '_> {
             return;
         }
         member.is_in_sync = false;
-        if has_volumes || member.launched().next().is_some() {
+        let had_data = member.has_data;
+        if has_volumes || member.launched().next().is_some() || (had_data && may_be_total_loss) {
             return;
         }
-        let had_data = member.has_data;
         // Even during `deploy`, the other volumes may belong to a cluster that this member was in.
         let may_deploy = !had_data || self.volume_nodes.is_empty();
         *member = Member {
