@@ -105,6 +105,8 @@ pub enum Input {
     Isolation(String),
     /// A status message for a waiting or running task, shown unless a check reports a failure.
     StatusMessage(String),
+    /// Why its role check fails; empty once that works.
+    RoleFailure(String),
     /// A lasting message for while it runs, shown when there is no other.
     Warning(String),
     /// Time has passed.

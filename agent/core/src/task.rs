@@ -111,6 +111,7 @@ pub struct Task {
     hooks: hooks::Hooks,
     /// The agent's current status message for the task.
     status_message: String,
+    role_failure: String,
     warning: String,
     last_reported: Option<TaskStatus>,
     last_checkpoint: TaskCheckpoint,
@@ -297,6 +298,7 @@ impl Task {
             readiness: None,
             hooks: hooks::Hooks::default(),
             status_message: String::new(),
+            role_failure: String::new(),
             warning: String::new(),
             last_reported: None,
             last_checkpoint: TaskCheckpoint::default(),
@@ -411,6 +413,7 @@ impl Task {
             Input::HookEnded(which, result) => self.hook_ended(which, result.err(), &mut effects),
             Input::Isolation(note) => self.settings.isolation = note,
             Input::StatusMessage(status_message) => self.status_message = status_message,
+            Input::RoleFailure(failure) => self.role_failure = failure,
             Input::Warning(warning) => self.warning = warning,
             Input::Tick => self.tick(now, &mut effects),
         }
@@ -438,6 +441,7 @@ impl Task {
         }
         self.phase = Phase::Queued;
         self.status_message.clear();
+        self.role_failure.clear();
         effects.push(Effect::StartShim);
     }
 

@@ -409,6 +409,14 @@ fn what_its_agent_has_to_say_is_told_while_its_checks_say_nothing() {
     assert_eq!(told(remark("")).as_deref(), Some(""));
 }
 
+#[test]
+fn a_volume_measurement_does_not_clear_the_failure_of_a_role_check() {
+    let mut task = running(checked());
+    task.apply(BootTime(3), Input::RoleFailure("no role".to_owned()));
+    task.apply(BootTime(4), Input::StatusMessage(String::new()));
+    assert_eq!(task.report().status.message, "no role");
+}
+
 fn adopt(settings: TaskSettings, note: Option<TaskCheckpoint>, now: u64) -> (Task, Vec<Effect>) {
     let found = AdoptedTask {
         pid: 7,

@@ -72,7 +72,7 @@ impl Supervisor {
         {
             tracing::info!(%task, ?result, "the role has changed");
             let message = result.err().map(|it| format!("roleCheck: {it}"));
-            self.handle_input(task, Input::StatusMessage(message.unwrap_or_default()));
+            self.handle_input(task, Input::RoleFailure(message.unwrap_or_default()));
         }
     }
 

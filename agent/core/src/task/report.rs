@@ -53,6 +53,7 @@ impl Task {
             }
             Phase::Running => failing("health", &self.health)
                 .or_else(|| failing("readiness", &self.readiness))
+                .or_else(|| Some(self.role_failure.clone()).filter(|it| !it.is_empty()))
                 .or_else(|| Some(self.status_message.clone()).filter(|it| !it.is_empty()))
                 .unwrap_or_else(|| self.warning.clone()),
             Phase::Draining { .. } => {
