@@ -183,7 +183,14 @@ impl Host {
                 .into_iter()
                 .filter_map(|(name, tool)| self.find(name).is_none().then_some(tool))
                 .collect(),
-            Client::Pip => vec![Tool::Python],
+            Client::Pip => {
+                let minor = |it: &Runtime| it.version.strip_prefix("3.")?.parse::<u32>().ok();
+                // The pinned pip cannot install for an older Python.
+                if (self.python.as_ref().and_then(minor)).is_some_and(|it| it < 10) {
+                    return None;
+                }
+                vec![Tool::Python]
+            }
             Client::Conda => vec![Tool::Micromamba],
             Client::Debian => return None,
         };

@@ -22,7 +22,12 @@ const MODULE_LINE: &str =
 #[derive(Debug, Clone)]
 pub(crate) enum Entry {
     /// A main package, which becomes `bin/NAME`.
-    Program { name: String, package: String },
+    Program {
+        name: String,
+        package: String,
+        /// Build tags, separated by commas.
+        tags: Option<String>,
+    },
     /// A module with the hashes of its content and of its `go.mod`.
     Module {
         path: String,
@@ -35,7 +40,14 @@ pub(crate) enum Entry {
 impl fmt::Display for Entry {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Program { name, package } => write!(out, "go-program {name}={package}"),
+            Self::Program {
+                name,
+                package,
+                tags,
+            } => {
+                write!(out, "go-program {name}={package}")?;
+                tags.iter().try_for_each(|it| write!(out, ",{it}"))
+            }
             Self::Module {
                 path,
                 version,
@@ -49,15 +61,20 @@ impl fmt::Display for Entry {
 }
 
 impl Line for Entry {
-    const SYNTAX: &str = "go-program NAME=PACKAGE or go-module PATH@VERSION h1:SUM h1:SUM";
+    const SYNTAX: &str = "go-program NAME=PACKAGE[,TAG…] or go-module PATH@VERSION h1:SUM h1:SUM";
 
     fn parse(line: &str) -> Option<Self> {
         match Vec::from_iter(line.split_whitespace()).as_slice() {
             ["go-program", program] => {
+                let (program, tags) = split_tags(program);
                 let [name, package] = exactly(program.split('='))?;
                 Some(Self::Program {
                     name: field(name, "_.-")?,
                     package: field(package, PATH_PUNCTUATION)?,
+                    tags: match tags {
+                        Some(tags) => Some(field(tags, "_.,")?),
+                        None => None,
+                    },
                 })
             }
             ["go-module", module, sum, mod_sum] => {
@@ -79,6 +96,15 @@ impl Line for Entry {
             Self::Module { path, .. } => format!("go-module {path}"),
         }
     }
+}
+
+fn split_tags(text: &str) -> (&str, Option<&str>) {
+    text.split_once(',')
+        .map_or((text, None), |(rest, tags)| (rest, Some(tags)))
+}
+
+fn tags_flag(tags: Option<&str>) -> String {
+    format!("-tags={}", tags.unwrap_or_default())
 }
 
 /// Accepts a SHA-256 as `go.sum` writes it.
@@ -121,7 +147,11 @@ pub(super) fn install(
     let (mut sums, mut programs) = (String::new(), Vec::new());
     for entry in entries {
         match entry {
-            Entry::Program { name, package } => programs.push((name, package)),
+            Entry::Program {
+                name,
+                package,
+                tags,
+            } => programs.push((name, package, tags_flag(tags.as_deref()))),
             Entry::Module {
                 path,
                 version,
@@ -137,7 +167,7 @@ pub(super) fn install(
     }
     fs::write(workspace.path("go.mod"), module)?;
     fs::write(workspace.path("go.sum"), sums)?;
-    for (name, package) in programs {
+    for (name, package, tags) in programs {
         workspace.announce(format!("compiling {name}, which can take minutes"));
         let output = format!("-o={}", environment.join("bin").join(name).display());
         let build = [
@@ -146,6 +176,7 @@ pub(super) fn install(
             "-buildmode=exe",
             "-trimpath",
             "-ldflags=-s",
+            &tags,
             &output,
             package,
         ];
@@ -154,26 +185,32 @@ pub(super) fn install(
     Ok(())
 }
 
-/// The lines for specifications of the form `NAME=PACKAGE@VERSION`.
+/// The lines for specifications of the form `NAME=PACKAGE@VERSION[,TAG…]`.
 pub(super) fn resolve(
     specs: &[&str],
     workspace: &Workspace<'_>,
     environment: &Path,
 ) -> Result<Vec<String>, Error> {
-    let (mut get, mut list) = (vec!["get"], vec!["list", "-deps", "-f", MODULE_LINE]);
-    let mut lines = Vec::new();
+    let (mut get, mut packages, mut lines) = (vec!["get"], Vec::new(), Vec::new());
     for spec in specs {
-        let invalid = || Error::Invalid(format!("{spec:?}: expected go:NAME=PACKAGE@VERSION"));
-        let (name, versioned) = spec.split_once('=').ok_or_else(invalid)?;
+        let expected = "go:NAME=PACKAGE@VERSION[,TAG…]";
+        let invalid = || Error::Invalid(format!("{spec:?}: expected {expected}"));
+        let (program, tags) = split_tags(spec);
+        let (name, versioned) = program.split_once('=').ok_or_else(invalid)?;
         let (package, _) = versioned.split_once('@').ok_or_else(invalid)?;
-        let program = Entry::parse(&format!("go-program {name}={package}")).ok_or_else(invalid)?;
-        lines.push(program.to_string());
+        let suffix = tags.map_or_else(String::new, |it| format!(",{it}"));
+        let program = Entry::parse(&format!("go-program {name}={package}{suffix}"));
+        lines.push(program.ok_or_else(invalid)?.to_string());
         get.push(versioned);
-        list.push(package);
+        packages.push((package, tags_flag(tags)));
     }
     go(workspace, environment, &["mod", "init", "programs"])?;
     go(workspace, environment, &get)?;
-    let modules = go(workspace, environment, &list)?;
-    lines.extend(BTreeSet::from_iter(modules.lines().map(String::from)));
+    let mut modules = BTreeSet::new();
+    for (package, tags) in packages {
+        let list = ["list", "-deps", &tags, "-f", MODULE_LINE, package];
+        modules.extend(go(workspace, environment, &list)?.lines().map(String::from));
+    }
+    lines.extend(modules);
     Ok(lines)
 }

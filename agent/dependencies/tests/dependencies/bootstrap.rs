@@ -68,6 +68,19 @@ fn a_node_without_clients_advertises_them_unless_fetching_is_off() {
 }
 
 #[test]
+fn pip_is_fetched_only_for_a_python_that_it_supports() {
+    for (version, is_advertised) in [("3.9", false), ("3.10", true)] {
+        let path = tempfile::tempdir().unwrap();
+        let script = format!("#!/bin/sh\necho {version} $0\n");
+        program(&path.path().join("python3"), &script);
+        let attributes = fetching_host(path.path(), None).attributes();
+        assert_eq!(attributes.get("runtime.python").unwrap(), version);
+        let has_pip = attributes.contains_key("capability.template-v3.pip");
+        assert_eq!(has_pip, is_advertised);
+    }
+}
+
+#[test]
 fn a_wrong_or_missing_download_is_explained_and_leaves_nothing() {
     for (status, reason) in [
         ("200 OK", "checksum mismatch for micromamba-"),

@@ -33,6 +33,11 @@ fn comments_spacing_and_repetitions_do_not_change_a_lockfile() {
             "linux-64 _a=1!2.0=h0_1 SUM\n",
         ),
         (
+            Conda,
+            "go-program  a=example.org/a,no_b,c",
+            "go-program a=example.org/a,no_b,c\n",
+        ),
+        (
             Debian,
             "amd64 g++=4:12~b+d-3 SUM",
             "amd64 g++=4:12~b+d-3 SUM\n",
@@ -69,6 +74,7 @@ fn options_urls_markup_and_moving_versions_are_rejected_without_being_quoted() {
         (Conda, "go-program ../a=example.org/a"),
         (Conda, "go-program a=-toolexec"),
         (Conda, "go-program a=example.org/..."),
+        (Conda, "go-program a=example.org/a,-toolexec=b"),
         (Conda, "go-module example.org/a@v1.0.0 SUM SUM"),
         (Conda, "linux-64 a=1=b.conda SUM"),
         (Debian, "amd64 -oDir=1 SUM"),
