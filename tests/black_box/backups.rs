@@ -495,6 +495,7 @@ fn slow_data_a_requested_backup_fails_if_it_skips_a_slot() -> Result<()> {
 }
 
 #[test]
+#[ignore = "slow: cargo xtask test --suite data"]
 fn slow_data_a_requested_dump_succeeds_after_a_scale_down() -> Result<()> {
     let site = Site::start(programs::kelson()?)?;
     let dump = "store: offsite, dump: {command: echo, args: [whole], file: sql}";

@@ -119,7 +119,7 @@ pub struct BackupStatus {
 }
 
 impl BackupStatus {
-    /// Why the dumps of a slot are paused that a healthy workload has stopped or scaled away.
+    /// Why the dumps of a slot are paused that a healthy workload has scaled away.
     pub const WITHOUT_TASK: &str = "it has no task to run the dump";
 
     /// What it backs up within its object, such as `data of slot 0`.

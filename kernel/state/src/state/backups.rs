@@ -186,7 +186,10 @@ impl State {
             && is_at_rest
             && all(&|it| self.users_of(it).next().is_none())
         {
-            Some(BackupStatus::WITHOUT_TASK)
+            Some(match object.status.health == Health::Suspended {
+                true => "it has no task to run the dump while it is suspended",
+                false => BackupStatus::WITHOUT_TASK,
+            })
         } else {
             None
         }
