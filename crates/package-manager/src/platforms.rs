@@ -13,11 +13,11 @@ impl Instance {
     /// The architectures that it pins conda packages for. Empty if it needs none in particular.
     pub(crate) fn architectures(&self) -> BTreeSet<&'static str> {
         let mut found = BTreeSet::new();
-        if self.set.get("image").is_some_and(|it| it != "") {
-            return found;
-        }
+        // An image replaces the distribution, but not the package's Java.
+        let has_image = self.set.get("image").is_some_and(|it| it != "");
+        let suffix = if has_image { "/java.lock" } else { ".lock" };
         for (path, bytes) in &self.package.files {
-            if path.ends_with(".lock") && !path.starts_with("tests/") {
+            if path.ends_with(suffix) && !path.starts_with("tests/") {
                 let text = decode_lossy(bytes);
                 let is_pinned = |prefix| text.lines().any(|it| it.starts_with(prefix));
                 found.extend(PLATFORMS.iter().filter(|it| is_pinned(it.0)).map(|it| it.1));
