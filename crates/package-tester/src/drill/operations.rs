@@ -143,7 +143,7 @@ impl Player<'_> {
         Ok(())
     }
 
-    /// Volumes of other workloads are deleted, and start empty.
+    /// Volumes without a restored backup are deleted, and start empty.
     pub(super) async fn restore(&mut self) -> Result<()> {
         let (cluster, namespace) = (self.run.cluster, self.run.test.namespace.as_str());
         let writer = self.writer.take();
@@ -157,6 +157,11 @@ impl Player<'_> {
             keys.push(key);
         }
         let names = Vec::from_iter(self.lab.nodes.iter().map(|it| it.name.clone()));
+        let volumes = async || {
+            let all: List<VolumeView> = cluster.client()?.get_as("/v1/volumes", &[]).await?;
+            anyhow::Ok(all.items)
+        };
+        let lost = BTreeSet::from_iter(volumes().await?.into_iter().map(|it| it.id));
         self.lab.destroy(&names)?;
         self.replace_nodes(&names, |it| !keys.contains(&it.object))
             .await?;
@@ -164,6 +169,12 @@ impl Player<'_> {
         cluster
             .kelson(&[&restore[..], &["-n", namespace]].concat())
             .await?;
+        for it in volumes().await? {
+            if lost.contains(&it.id) && it.role.is_current() && it.orphaned_at.is_none() {
+                let delete = ["volumes", "delete", &it.id, "--yes"];
+                cluster.kelson(&delete).await?;
+            }
+        }
         self.run.await_healthy().await?;
         self.writer = Some(self.start_writer().await?);
         Ok(())
