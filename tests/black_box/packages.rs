@@ -266,7 +266,9 @@ fn two_instances_keep_their_options_secrets_and_data_through_upgrade_and_uninsta
     dev.ok(&["wait", "db", "--for", "gone"]).unwrap();
     it.ok(&dev, "install @/db --wait");
     assert_eq!(password(), first);
-    let seen = dev.ok(&["exec", "db", "--", "cat", "data/seen"]).unwrap();
+    // Without a readiness check, the task is healthy before its shell has written.
+    let read = "until grep -q hello data/seen; do sleep 0.1; done; cat data/seen";
+    let seen = dev.ok(&["exec", "db", "--", "sh", "-c", read]).unwrap();
     assert_eq!(seen, "1.10\nnew 1.10\nnew hello\n");
 }
 

@@ -90,7 +90,8 @@ def packages(box: Sandbox) -> Any:
     found["manifests"] = box.json("render")
     found["password"] = box.ok("secret show valkey-password")
     for name in ("valkey", "postgresql"):
-        box.ok(f"package upgrade {name} --set memory=700Mi")
+        # The stored agent is not running, so the plan has no capacity once its lease has expired.
+        box.ok(f"package upgrade {name} --set memory=700Mi --anyway")
     found["keeps its password"] = box.ok("secret show valkey-password") == found["password"]
     found["has the new option"] = "700Mi" in box.ok("render")
     return found
