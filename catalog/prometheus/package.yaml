@@ -2,13 +2,13 @@ apiVersion: kelson/v1
 kind: Package
 metadata: {name: prometheus}
 spec:
-  version: 1.0.0
+  version: 2.0.0
   description: A monitoring system that discovers and scrapes the cluster and its workloads.
   homepage: https://prometheus.io
   license: Apache-2.0
   keywords: [monitoring, metrics, alerting]
   options:
-    version: {type: string, enum: ["2.34.0"], description: Prometheus version.}
+    version: {type: string, enum: ["2.34.0", "3.13.5"], description: Prometheus version.}
     members:
       type: string
       pattern: "((https?://)?[^/, ]+,?)+"
@@ -25,5 +25,9 @@ spec:
     disk: {type: bytes, description: Size of each server's volume.}
   secrets:
     token: {generate: password, description: "A placeholder. With `ca`, store a cluster-wide reader token under this name."}
+  upgrades:
+    - before: 2.0.0
+      keep: [version]
+      note: This instance keeps Prometheus 2.34, which is no longer supported. To upgrade it, see the package's README.
   connect:
     - {label: Query API, workload: "Service/$(vars.name)", port: http}

@@ -10,6 +10,10 @@ if grep -q . ca.pem; then
     scheme=https authorization='{type: Bearer, credentials_file: token}' tls='{ca_file: ca.pem}'
 fi
 
+# Version 3 rejects a response without a known Content-Type, unless it has this fallback.
+fallback=
+if prometheus --help 2>&1 | grep -q '^ *--\(\[no-\]\)\?agent '; then fallback='fallback_scrape_protocol: PrometheusText0.0.4'; fi
+
 # Any member can answer, and Prometheus merges identical targets.
 discovery() {
     for member in $addresses; do
@@ -34,6 +38,7 @@ scrape_configs:
   tls_config: $tls
   static_configs: [{targets: [$(echo "$addresses" | sed 's/..*/"&"/' | paste -sd , -)]}]
 - job_name: tasks
+  $fallback
   http_sd_configs:
 $(discovery)
   relabel_configs:

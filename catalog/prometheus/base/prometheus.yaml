@@ -27,4 +27,5 @@ spec:
   health: {http: {port: http, path: /-/healthy}}
   readiness: {http: {port: http, path: /-/ready}}
   stop: {grace: 1m}
-  update: {minHealthyTime: 1s}
+  # The first start on a node compiles the server.
+  update: {minHealthyTime: 1s, progressDeadline: 30m}

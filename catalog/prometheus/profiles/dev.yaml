@@ -5,7 +5,7 @@ spec:
   bases: [../base]
   vars:
     name: prometheus
-    version: "2.34.0"
+    version: "3.13.5"
     members: 127.0.0.1:7460
     ca: ""
     portName: metrics

@@ -8,6 +8,7 @@ spec:
   namespace: shop/eu
   set: {members: "${KELSON_ADDR}", interval: 1s}
   client: client.yaml
+  timeout: 30m
   steps:
     - check: [query, "count(kelson_task_memory_request_bytes{workload='prometheus'}) == 2"]
     - check: [export, first]

@@ -5,6 +5,7 @@ spec:
   format: 2
   set: {members: "${KELSON_ADDR}", interval: 1s}
   client: client.yaml
+  timeout: 30m
   steps:
     - shell: sh tls.sh
     # A fresh sample can only come from the second cluster.

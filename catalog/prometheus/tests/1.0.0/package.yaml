@@ -1,0 +1,29 @@
+apiVersion: kelson/v1
+kind: Package
+metadata: {name: prometheus}
+spec:
+  version: 1.0.0
+  description: A monitoring system that discovers and scrapes the cluster and its workloads.
+  homepage: https://prometheus.io
+  license: Apache-2.0
+  keywords: [monitoring, metrics, alerting]
+  options:
+    version: {type: string, enum: ["2.34.0"], description: Prometheus version.}
+    members:
+      type: string
+      pattern: "((https?://)?[^/, ]+,?)+"
+      description: The kernel members, as HOST:PORT separated by commas.
+    ca: {type: string, description: "The cluster's CA certificates, in PEM. Setting it turns on TLS and sends the token."}
+    portName: {type: string, pattern: "[a-z0-9-]+", description: Tasks are scraped at their port of this name.}
+    interval: {type: string, pattern: "[0-9]+[smh]", description: Time between scrapes and between discoveries.}
+    retention: {type: string, pattern: "[0-9]+[hdwy]", description: How long samples are kept.}
+    rules: {type: string, description: "A rule file, in YAML."}
+    config: {type: string, description: "Appended to prometheus.yml: unindented items of `scrape_configs`, then sections such as `alerting`."}
+    replicas: {type: integer, minimum: 1, maximum: 5, description: Number of independent servers.}
+    cpus: {type: cpus, description: CPU share of each server.}
+    memory: {type: bytes, minimum: 128Mi, description: Memory limit of each server.}
+    disk: {type: bytes, description: Size of each server's volume.}
+  secrets:
+    token: {generate: password, description: "A placeholder. With `ca`, store a cluster-wide reader token under this name."}
+  connect:
+    - {label: Query API, workload: "Service/$(vars.name)", port: http}

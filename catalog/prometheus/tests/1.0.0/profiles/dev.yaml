@@ -1,0 +1,19 @@
+apiVersion: kelson/v1
+kind: Overlay
+metadata: {name: dev}
+spec:
+  bases: [../base]
+  vars:
+    name: prometheus
+    version: "2.34.0"
+    members: 127.0.0.1:7460
+    ca: ""
+    portName: metrics
+    interval: 5s
+    retention: 2d
+    rules: ""
+    config: ""
+    replicas: 1
+    cpus: 0.1
+    memory: 256Mi
+    disk: 1Gi
