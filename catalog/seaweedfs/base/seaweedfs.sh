@@ -6,7 +6,8 @@ PATH="$PWD/env/bin:$PATH"
 zone=
 for label in ${KELSON_NAMESPACE//\// }; do zone=$label${zone:+.$zone}; done
 domain=$NAME.$zone.kelson-task.internal
-seeds=$(seq -s , -f "master-%g.$domain:9333.19333" 0 $((MASTERS - 1)))
+# With ports that are 10000 apart, 4.09 and 4.18 give a master different Raft names.
+seeds=$(seq -s , -f "master-%g.$domain:9334.19333" 0 $((MASTERS - 1)))
 # With any other address, a server also listens on localhost, in part without TLS.
 bind=0.0.0.0
 [ "$HOST" != 127.0.0.1 ] || bind=$HOST
@@ -40,7 +41,7 @@ supervise() {
 }
 
 # A master's Raft identity contains the port that it binds, so that cannot be its changing host
-# port. It binds the standard ports at a loopback address of its own, behind a relay.
+# port. It binds fixed ports at a loopback address of its own, behind a relay.
 master_address() { echo "127.1.$((PORT_MASTER_RPC / 256)).$((PORT_MASTER_RPC % 256))"; }
 
 master() {
@@ -52,7 +53,7 @@ master() {
     socat "TCP4-LISTEN:$PORT_MASTER_RPC,bind=$bind,fork,reuseaddr,nodelay,$keepalive,backlog=128" \
         "TCP4:$(master_address):19333,nodelay" &
     weed -logtostderr master -ip "$MEMBER.$domain" -ip.bind "$(master_address)" -peers "$peers" \
-        -port 9333 -mdir "$(mktemp -dp /tmp)" -disableHttp -telemetry=false -electionTimeout 2s \
+        -port 9334 -port.grpc 19333 -mdir "$(mktemp -dp /tmp)" -disableHttp -telemetry=false -electionTimeout 2s \
         -defaultReplication "$replication" -volumeSizeLimitMB 1024 "${metrics[@]}" &
     supervise
 }
@@ -62,7 +63,7 @@ get() { # ADDRESS PATH
         "OPENSSL:$1,cert=member.crt,key=member.key,cafile=ca.crt,commonname=$MEMBER.$domain"
 }
 
-has_leader() { [[ $(get "$(master_address):9333" /cluster/status) == *'"Leader":"'* ]]; }
+has_leader() { [[ $(get "$(master_address):9334" /cluster/status) == *'"Leader":"'* ]]; }
 
 # The filer's check reads the metadata store. The S3 server opens its RPC port last.
 serves() {
@@ -146,28 +147,64 @@ shell() {
     printf '%s\n' "$@" | timeout "${LIMIT:-0}" weed -logtostderr shell -master "$seeds"
 }
 
-# The numbers of copies that volumes have, in ascending order.
-copy_counts() {
+# One line per volume: its ID, `rw` or `ro`, and the servers that have a copy.
+locations() {
     LIMIT=30s shell volume.list | awk '
         /Topology/ { answered = 1 }
-        tolower($0) ~ /^ *volume id:/ { copies[$2]++ }
-        END { for (id in copies) print copies[id]; exit !answered }' | sort -nu
+        $1 == "DataNode" { node = $2 }
+        tolower($0) ~ /^ *volume id:/ {
+            id = $2
+            gsub(/[^0-9]/, "", id)
+            nodes[id] = nodes[id] " " node
+            if (tolower($0) ~ /read_?only: *true/) sealed[id] = 1
+        }
+        END { for (id in nodes) print id, (id in sealed ? "ro" : "rw") nodes[id]; exit !answered }'
+}
+
+# Usage: marks -readonly | -writable
+# Turns lines of `locations` into commands. A server's ID lacks its RPC port, so they use service ports.
+marks() {
+    awk -v flag="$1" '{
+        for (i = 3; i <= NF; i++) { sub(/:.*/, ":8080", $i); print "volume.mark", flag, "-volumeId", $1, "-node", $i }
+    }'
+}
+
+# A server caches the locations of a volume's other copies for ten minutes, and a write to an
+# outdated one fails or stores too few copies. So a volume is read-only for that long after a move.
+declare -A last_writable moved_at
+reopen_moved_volumes() {
+    local id mode nodes
+    while read -r id mode nodes; do
+        if [ "$mode" = rw ]; then last_writable[$id]=$nodes; fi
+        if [[ $mode == ro && ${last_writable[$id]-$nodes} != "$nodes" && ${nodes//[^ ]/} == "$(printf %$((COPIES - 1))s)" ]]; then
+            ((SECONDS - ${moved_at[$id]:=$SECONDS} > 630)) || continue
+            LIMIT=1m shell lock "$(marks -writable <<<"$id $mode $nodes")" unlock || echo "cannot reopen volume $id" >&2
+        elif [ -n "$id" ]; then
+            unset "moved_at[$id]"
+        fi
+    done
 }
 
 # The masters can do this too, but wait forever for a server that fails meanwhile.
 repair() {
-    local counts previous=$COPIES round
+    local list counts previous=$COPIES round
     until [ "$SPREAD" = node ] || (($(LIMIT=30s shell cluster.ps | grep -cF "* rack:") >= COPIES)); do
         echo "waiting for volume servers in $COPIES zones; with fewer zones, install with spread=node" >&2
         sleep 5
     done
     for ((round = 1; ; round++)); do
-        counts=$(copy_counts) || counts=0
+        if list=$(locations); then
+            counts=$(awk 'NF { print NF - 2 }' <<<"$list" | sort -nu)
+            reopen_moved_volumes <<<"$list"
+        else
+            list='' counts=0
+        fi
         counts=${counts:-$COPIES}
         if ((${counts%%$'\n'*} >= COPIES)); then touch replicated; else rm -f replicated; fi
         # Twice in a row, so that a restart copies nothing.
         if [[ $counts != "$COPIES" && $previous != "$COPIES" ]]; then
-            LIMIT=10m shell lock 'volume.fix.replication -apply' unlock || echo "the repair failed, and is retried" >&2
+            LIMIT=10m shell lock "$(awk -v n="$COPIES" 'NF - 2 != n' <<<"$list" | marks -readonly)" \
+                'volume.fix.replication -apply' unlock || echo "the repair failed, and is retried" >&2
         elif ((round % 240 == 0)); then
             LIMIT=2m shell 'fs.log.purge -daysAgo=7' 's3.clean.uploads -timeAgo=24h' || echo "the cleanup failed" >&2
         fi
@@ -187,12 +224,13 @@ listed_address() {
 
 # Moves this member's data to the others. The shell exits with 0 even if a command fails.
 evacuate() {
-    local node
+    local node seal
     # A server that is down would look empty.
     socat -u /dev/null "TCP4:$MEMBER.$domain:18080,connect-timeout=10"
     node=$(listed_address)
     if [ -n "$node" ]; then
-        LIMIT=1h shell lock "volumeServer.evacuate -node $node -apply" unlock
+        seal=$(locations | awk -v node="$node" 'index($0, " " node)' | marks -readonly)
+        LIMIT=1h shell lock "$seal" "volumeServer.evacuate -node $node -apply" unlock
     else
         # A new leader knows a server only after its next heartbeat.
         sleep 15

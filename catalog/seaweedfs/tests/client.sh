@@ -50,9 +50,12 @@ drill-write)
     ;;
 drill-read)
     # Each object holds its own line, so a name without data counts as lost.
-    while page=$(s3 "$url/drill?marker=${marker:-0}") && keys=$(grep -oP '<Key>\K[^<]+' <<<"$page"); do
+    retry=(--max-time 30 --retry 5 --retry-all-errors)
+    while :; do
+        page=$(s3 "${retry[@]}" "$url/drill?marker=${marker:-0}")
+        keys=$(grep -oP '<Key>\K[^<]+' <<<"$page") || break
         mapfile -t ids <<<"$keys"
-        s3 --parallel --parallel-max 8 "${ids[@]/#/$url/drill/}"
+        s3 "${retry[@]}" --parallel --parallel-max 8 "${ids[@]/#/$url/drill/}" || true
         [[ $page == *'<IsTruncated>true'* ]] || break
         marker=${ids[-1]}
     done

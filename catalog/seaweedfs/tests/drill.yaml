@@ -6,6 +6,7 @@ spec:
   profile: production
   agents: 3
   set:
+    version: "4.09"
     backupStore: drill
     cpus: 0.25
     memory: 512Mi
@@ -28,5 +29,5 @@ spec:
     outside: [{listen: 8333, service: "$(vars.name)", port: s3}]
     scale: {agents: 1, up: {servers: 4}, down: {servers: 3}}
     setting: {s3Flags: -idleTimeout=60}
+    upgrade: {version: "4.18"}
     restore: ["Stateful/$(vars.etcd)", "Stateful/$(vars.name)"]
-    omit: [hang, partition, control-plane-outage, drain, rotate, setting]
