@@ -12,8 +12,11 @@ spec:
     disk: 1Gi
     metadataDisk: 1Gi
     jvmOptions: &jvm -XX:TieredStopAtLevel=1 -XX:+UseSerialGC
-    # Declares a DataNode dead after 40 s instead of 10 minutes.
-    config: dfs.namenode.heartbeat.recheck-interval=5000
+    # Declares a DataNode dead after 40 s instead of 10 minutes, and repeats a failed copy after
+    # 20 s instead of 5 minutes.
+    config: |
+      dfs.namenode.heartbeat.recheck-interval=5000
+      dfs.namenode.reconstruction.pending.timeout-sec=20
     zookeeper.memory: 256Mi
     zookeeper.disk: 1Gi
     zookeeper.jvmOptions: *jvm
