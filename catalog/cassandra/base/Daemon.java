@@ -216,8 +216,8 @@ public final class Daemon extends CassandraDaemon {
         announced = announced || (liveNodes().size() > older && peers("METRICS").parallel().noneMatch(Daemon::isDownFor));
         require(announced, "another member has not yet marked this node as up");
         boolean hasPeers = liveNodes().size() > 1;
-        hadPeers |= hasPeers;
         // The first member to start must become ready alone, and one of two must survive an update.
+        hadPeers |= hasPeers || peers("STORAGE").count() >= nodes().size();
         require(hasPeers || !hadPeers || !AUTHENTICATION || nodes().size() < 3,
             "all other nodes are down, so logins have no quorum");
         return OK;

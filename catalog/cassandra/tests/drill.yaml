@@ -6,6 +6,7 @@ spec:
   profile: production
   agents: 3
   set:
+    version: "5.0.8"
     backupStore: drill
     memory: 1Gi
     disk: 1Gi
@@ -24,5 +25,5 @@ spec:
     outside: [{listen: 9042, service: "$(vars.name)", port: cql}]
     scale: {agents: 1, up: {nodes: 4}, down: {nodes: 3}}
     setting: {config: "concurrent_writes: 16"}
+    upgrade: {version: "5.0.9"}
     restore: ["Stateful/$(vars.name)"]
-    omit: [security, hang, partition, control-plane-outage, drain, scale, rotate, setting, restore]
