@@ -74,8 +74,10 @@ spec:
   plans:
     - name: deploy
       phases:
-        - {name: primary, group: postgresql, role: primary, tasks: [init, server, password]}
+        - {name: primary, group: postgresql, role: primary, tasks: [init, server]}
         - {name: standby, group: postgresql, role: follower, tasks: [server]}
+        # On kept volumes, its commits wait for the standbys.
+        - {name: password, group: postgresql, role: primary, tasks: [password]}
     - name: update
       phases:
         - {name: roll, group: postgresql, tasks: [server]}
