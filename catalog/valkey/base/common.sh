@@ -95,6 +95,7 @@ server_settings() {
 # Usage: run_server SETTING...
 run_server() {
     [ -z "$TLS" ] || certificate_sum >certificate.sum
+    check_persistence
     load_dump
     # The path is relative, because an absolute one can be too long for a socket.
     ln -sf data/$socket $socket
@@ -111,10 +112,19 @@ unixsocket $socket
 EOF
 }
 
-# Makes the file of `kelson backup restore` the base of a new append-only file.
+# Valkey reads only the files of its current mode, so another mode would start with stale data.
+check_persistence() {
+    append_only=$(tr -d "\"'\r" <extra.conf | awk 'tolower($1) == "appendonly" { it = tolower($2) } END { print it ? it : "yes" }')
+    [ -s data/appendonly ] || echo "$append_only" >data/appendonly
+    [ "$(cat data/appendonly)" = "$append_only" ] ||
+        fail "config changes appendonly, which would hide this volume's data: revert it, and restore a backup to change it"
+}
+
+# Loads the file of `kelson backup restore`, normally as the base of a new append-only file.
 load_dump() {
     [ -f data/kelson-backup.rdb ] || return 0
     valkey-check-rdb data/kelson-backup.rdb
+    [ "$append_only" = yes ] || { mv data/kelson-backup.rdb data/dump.rdb && return; }
     mkdir -p data/appendonlydir
     echo 'file appendonly.aof.1.base.rdb seq 1 type b' >data/appendonlydir/appendonly.aof.manifest
     sync data/appendonlydir/appendonly.aof.manifest

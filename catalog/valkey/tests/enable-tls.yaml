@@ -9,4 +9,9 @@ spec:
     - check: [write, first]
     - upgrade: {tls: require, updateStrategy: parallel}
     - check: [write, second]
+    - shell: |
+        set -e
+        kelson package upgrade "$KELSON_PACKAGE_NAME" --set "config=appendonly no" --set updateStrategy=serial
+        until kelson logs "$KELSON_PACKAGE_NAME" --previous 2>&1 | grep "changes appendonly"; do sleep 1; done
+    - upgrade: {config: ""}
     - check: [read, first, second]
