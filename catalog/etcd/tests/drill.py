@@ -2,6 +2,7 @@
 
 import json
 import os
+import socket
 import ssl
 import subprocess
 import sys
@@ -17,13 +18,17 @@ ISSUE = """python/bin/openssl req -config /dev/null -x509 -CA ca.pem -CAkey ca.p
     -newkey ec -pkeyopt ec_paramgen_curve:P-256 -noenc -keyout client.key -out client.crt"""
 
 
-def connect(*, anonymous: bool = False) -> HTTPSConnection:
+def tls_context(*, anonymous: bool = False) -> ssl.SSLContext:
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
     context.load_verify_locations("ca.pem")
     if not anonymous:
         subprocess.run(ISSUE.split(), check=True)
         context.load_cert_chain("client.crt", "client.key")
-    return HTTPSConnection(HOST, 2379, timeout=2, context=context)
+    return context
+
+
+def connect(host: str = HOST, *, anonymous: bool = False) -> HTTPSConnection:
+    return HTTPSConnection(host, 2379, timeout=2, context=tls_context(anonymous=anonymous))
 
 
 def call(connection: HTTPConnection, path: str, **fields: str) -> Any:
@@ -41,8 +46,8 @@ def call(connection: HTTPConnection, path: str, **fields: str) -> Any:
     return json.loads(text)
 
 
-def insist(path: str, **fields: str) -> Any:
-    connection = connect()
+def insist(path: str, host: str = HOST, **fields: str) -> Any:
+    connection = connect(host)
     while True:
         try:
             return call(connection, path, **fields)
@@ -72,6 +77,21 @@ def drill_version() -> None:
     print(insist("maintenance/status")["version"])
 
 
+def drill_locate(role: str) -> None:
+    for slot in range(3):
+        member = f"member-{slot}.{os.environ['NAME']}.{ZONE}.kelson-task.internal"
+        status = insist("maintenance/status", member)
+        if (status["header"]["member_id"] == status.get("leader")) == (role == "leader"):
+            print(slot)
+
+
+def drill_outside(address: str) -> None:
+    connection = connect()
+    plain = socket.create_connection((address, 2379), timeout=10)
+    connection.sock = tls_context().wrap_socket(plain, server_hostname=HOST)
+    call(connection, "kv/put", key="outside")
+
+
 def expect_refusal(connection: HTTPConnection) -> None:
     insist("kv/range", key="drill/")
     connection.connect()
@@ -92,4 +112,4 @@ def drill_tls() -> None:
 
 
 if __name__ == "__main__":
-    globals()[sys.argv[1].replace("-", "_")]()
+    globals()[sys.argv[1].replace("-", "_")](*sys.argv[2:])

@@ -9,12 +9,12 @@ spec:
   client: drill-client.yaml
   timeout: 5m
   drill:
-    # The member that created the cluster is its first leader.
     roles:
-      - {workload: "Stateful/$(vars.name)", slot: 0}
-      - {workload: "Stateful/$(vars.name)", slot: 1}
+      - {workload: "Stateful/$(vars.name)", locate: leader}
+      - {workload: "Stateful/$(vars.name)", locate: follower}
     maxPause: 15s
     metrics: {workload: "Stateful/$(vars.name)", port: metrics}
+    outside: [{listen: 2379, service: "$(vars.name)", port: client}]
     scale: {agents: 2, up: {members: 5}, down: {members: 3}}
     setting: {flags: --auto-compaction-retention=2h}
     upgrade: {version: "3.6.18"}
