@@ -329,7 +329,7 @@ fn the_primary_is_updated_first_on_request_or_to_adopt_a_role_check() {
 
 #[test]
 fn a_total_loss_runs_the_deploy_plan_only_on_request() {
-    for (plan, formats) in [("deploy", 1), ("recover", 0)] {
+    for (plan, formats, slots) in [("deploy", 1, vec![0]), ("recover", 0, vec![0, 1])] {
         let world = &mut World::new(Way::Warm, 1);
         with_disks(world, 2);
         let format = json!({"name": "format", "group": "db", "goal": "once", "run": {"command": "x"}, "volumes": server()["volumes"]});
@@ -362,10 +362,7 @@ fn a_total_loss_runs_the_deploy_plan_only_on_request() {
                 .unwrap();
             world.wait(2);
         }
-        assert_eq!(
-            (running(world, 1).len(), world.slots(DB)),
-            (formats, vec![0])
-        );
+        assert_eq!((running(world, 1).len(), world.slots(DB)), (formats, slots));
     }
 }
 
