@@ -103,16 +103,16 @@ def drill_read() -> None:
     session(SERVICE, work)
 
 
-def dial(host: str, *, tls: bool = True) -> socket.socket:
-    connection = socket.create_connection((host, 2181), timeout=10)
+def dial(host: str, *, tls: bool = True, through: str = "") -> socket.socket:
+    connection = socket.create_connection((through or host, 2181), timeout=10)
     if not tls:
         return connection
     context = ssl.create_default_context(cafile="tls/ca.crt")
     return context.wrap_socket(connection, server_hostname=host)
 
 
-def status(host: str, *, tls: bool = True) -> bytes:
-    with dial(host, tls=tls) as connection:
+def status(host: str, *, tls: bool = True, through: str = "") -> bytes:
+    with dial(host, tls=tls, through=through) as connection:
         connection.sendall(b"srvr\n")
         return connection.recv(4096)
 
@@ -125,6 +125,16 @@ def drill_version() -> None:
         except (OSError, IndexError) as error:
             print(repr(error), file=sys.stderr)
             time.sleep(0.5)
+
+
+def drill_locate(role: str) -> None:
+    for slot, host in enumerate(SERVERS):
+        if f"Mode: {role}".encode() in status(host):
+            print(slot)
+
+
+def drill_outside(address: str) -> None:
+    assert b"Mode:" in status(SERVICE, through=address)
 
 
 def drill_tls() -> None:

@@ -16,12 +16,12 @@ spec:
   steps:
     - check: [foreign-peer]
   drill:
-    # The highest ID wins an election between equal logs.
     roles:
-      - {workload: "Stateful/$(vars.name)", slot: 2}
-      - {workload: "Stateful/$(vars.name)", slot: 1}
+      - {workload: "Stateful/$(vars.name)", locate: leader}
+      - {workload: "Stateful/$(vars.name)", locate: follower}
     maxPause: 30s
     metrics: {workload: "Stateful/$(vars.name)", port: metrics}
+    outside: [{listen: 2181, service: "$(vars.name)", port: client}]
     scale: {up: {observers: 1}, down: {observers: 0}}
     setting: {config: maxSessionTimeout=60000}
     upgrade: {version: "3.9.6"}
