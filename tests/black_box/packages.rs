@@ -264,7 +264,15 @@ fn two_instances_keep_their_options_secrets_and_data_through_upgrade_and_uninsta
     );
     dev.ok(&Vec::from_iter(confirm.split(' ').skip(1))).unwrap();
     dev.ok(&["wait", "db", "--for", "gone"]).unwrap();
-    it.ok(&dev, "install @/db --wait");
+    let secret = "secrets/default/db-password.age";
+    it.repo.git(&["rm", "--quiet", secret]).unwrap();
+    it.repo.commit("forget the password").unwrap();
+    let said = it.ok(&dev, "install @/db --dry-run").stderr;
+    assert!(said.contains("volumes from an earlier install"), "{said}");
+    it.repo.git(&["checkout", "HEAD~", "--", secret]).unwrap();
+    it.repo.commit("restore the password").unwrap();
+    let said = it.ok(&dev, "install @/db --wait").stderr;
+    assert!(!said.contains("earlier install"), "{said}");
     assert_eq!(password(), first);
     // Without a readiness check, the task is healthy before its shell has written.
     let read = "until grep -q hello data/seen; do sleep 0.1; done; cat data/seen";

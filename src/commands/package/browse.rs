@@ -380,7 +380,9 @@ fn option_table(options: &[OptionView<'_>], is_installed: bool, palette: Palette
             true => row.push(shown(option.value.as_ref())),
             false => row.extend([DEV, PRODUCTION].map(|it| shown(option.defaults.get(it)))),
         }
-        let choices = Vec::from_iter(spec.choices.iter().map(text_of)).join(", ");
+        let choices = spec.choices.iter().map(text_of);
+        let choices = choices.map(|it| if it.is_empty() { "\"\"".into() } else { it });
+        let choices = Vec::from_iter(choices).join(", ");
         let limits = [
             (!choices.is_empty()).then(|| format!(" One of {choices}.")),
             spec.minimum

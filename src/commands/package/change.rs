@@ -303,8 +303,9 @@ impl<'a> Session<'a> {
     async fn execute(&self, action: Action, mut change: Change, anyway: bool) -> Result<Exit> {
         let (flags, checkout) = (self.flags, &self.checkout);
         let progress = Progress::start("Checking the change");
+        let new_secrets = change.missing_secrets();
         self.generate_secrets(&mut change).await?;
-        let checked = self.check(action, &change, anyway).await?;
+        let checked = self.check(action, &change, &new_secrets, anyway).await?;
         drop(progress);
         let edits = change.differences(&checkout.working)?;
         let diff = change.overlay_diff(&checkout.working)?;

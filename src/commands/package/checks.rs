@@ -2,6 +2,7 @@
 
 use anyhow::{Result, bail};
 use kelson_model::object::ObjectKey;
+use kelson_model::secret::SecretName;
 use kelson_package_manager::{
     Change, Checks, Validated, check_names, displaced_workloads, unchecked_capacity,
 };
@@ -36,6 +37,7 @@ impl Session<'_> {
         &self,
         action: Action,
         change: &Change,
+        new_secrets: &[SecretName],
         anyway: bool,
     ) -> Result<Checked> {
         let before = match self.flags.no_commit {
@@ -123,6 +125,15 @@ impl Session<'_> {
             if let Some(note) = unchecked_capacity(&report, &checked.objects) {
                 checked.skipped.extend(["capacity", "quota"]);
                 checked.notes.push(note);
+            }
+            if action == Action::Install
+                && !new_secrets.is_empty()
+                && let Some(owner) = cluster.owner_of_kept_volume(&checked.objects).await
+            {
+                checked.notes.push(format!(
+                    "warning: {owner} has volumes from an earlier install, whose data may reject the new secrets {}; restore the earlier ones from git, or delete the volumes",
+                    Vec::from_iter(new_secrets.iter().map(ToString::to_string)).join(", ")
+                ));
             }
             let displaced = displaced_workloads(&report, &checked.objects);
             checked.notes.extend(displaced);
