@@ -38,6 +38,7 @@ mod import;
 mod import_project;
 mod ingress;
 mod jobs;
+mod kubernetes_vm;
 mod languages;
 mod log_shipping;
 mod machine;

@@ -19,7 +19,7 @@ use crate::guardian::Guardian;
 pub(super) const IN_GUEST: &str = "KELSON_TEST_GUEST";
 
 /// Debian's cloud kernel has NVMe and ext4 built in, so it boots without an initramfs.
-const QEMU_ARGUMENTS: &str = "-accel tcg -m 2048 -nodefaults -nic none -display none -no-reboot \
+const QEMU_ARGUMENTS: &str = "-accel tcg -nodefaults -nic none -display none -no-reboot \
     -drive file=disk,format=raw,if=none,id=disk,cache=unsafe -device nvme,drive=disk,serial=disk \
     -serial file:console -serial stdio";
 /// Without `norandmaps`, QEMU translates a program again each time it starts.
@@ -33,7 +33,7 @@ pub fn is_guest() -> bool {
     std::env::var_os(IN_GUEST).is_some()
 }
 
-/// A guest with one CPU and 2 GiB of memory. Dropping it stops it and deletes its disk.
+/// A guest. Dropping it stops it and deletes its disk.
 #[derive(Debug)]
 pub struct Vm {
     qemu: Child,
@@ -52,6 +52,7 @@ impl Vm {
         tools: &Tree,
         linux: &Path,
         directory: TempDir,
+        (cpus, gibibytes): (u8, u8),
         timeout: Duration,
     ) -> Result<Self> {
         let guardian = Guardian::watch(directory.path(), directory.path())?;
@@ -62,6 +63,7 @@ impl Vm {
         let qemu = tools
             .command("usr/bin/qemu-system-x86_64")
             .args(QEMU_ARGUMENTS.split(' '))
+            .args(["-smp", &cpus.to_string(), "-m", &format!("{gibibytes}G")])
             .args(["-L".into(), path("usr/share/qemu")])
             .args(["-L".into(), path("usr/share/seabios")])
             .args(["-append", LINUX_ARGUMENTS, "-kernel"])

@@ -21,6 +21,7 @@ const GUEST_PACKAGES: &str = "linux-image-cloud-amd64 systemd kmod base-files ba
 pub struct VmBuilder {
     packages: Vec<String>,
     files: Vec<(PathBuf, PathBuf)>,
+    size: Option<(u8, u8)>,
     timeout: Option<Duration>,
 }
 
@@ -34,6 +35,12 @@ impl VmBuilder {
     /// Copies a file or directory of the host to an absolute path in the guest, outside `/run`.
     pub fn file(mut self, host: impl Into<PathBuf>, guest: impl Into<PathBuf>) -> Self {
         self.files.push((host.into(), guest.into()));
+        self
+    }
+
+    /// Sets the CPUs and the memory. The default is one CPU and 2 GiB.
+    pub fn size(mut self, cpus: u8, gibibytes: u8) -> Self {
+        self.size = Some((cpus, gibibytes));
         self
     }
 
@@ -62,7 +69,8 @@ impl VmBuilder {
         run(format.current_dir(&directory)).context("cannot create the guest's disk")?;
         fs::remove_dir_all(root)?;
         let timeout = self.timeout.unwrap_or(Duration::from_mins(15));
-        Vm::start(&tools, &system.root.join("vmlinuz"), directory, timeout)
+        let (linux, size) = (system.root.join("vmlinuz"), self.size.unwrap_or((1, 2)));
+        Vm::start(&tools, &linux, directory, size, timeout)
     }
 
     fn add_files(&self, root: &Path) -> Result<()> {
