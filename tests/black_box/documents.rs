@@ -69,7 +69,8 @@ fn steps(document: &str) -> Vec<Step> {
     steps
 }
 
-/// The position of `AGENT-NAME` in `kelson tasks`.
+/// The positions of `PID` and `AGENT-NAME` in `kelson tasks`.
+const PID_COLUMN: usize = 6;
 const AGENT_NAME_COLUMN: usize = 10;
 
 /// A line with what differs from one run to the next made alike: ids of tasks and commits, times,
@@ -81,8 +82,14 @@ fn alike(line: &str) -> String {
     });
     let line = unnamed.as_deref().unwrap_or(line);
     let is_task_row = line.starts_with("tsk_") && line.contains(" agt_1 ");
+    // A process ID has any length: it is short in a new PID namespace.
+    let pid_column = match line.split_whitespace().position(|it| it == "process") {
+        Some(column) => Some(column + 1),
+        None => is_task_row.then_some(PID_COLUMN),
+    };
     let words = line.split_whitespace().enumerate();
     let words = words.map(|(column, word)| match word {
+        _ if pid_column == Some(column) && word.parse::<u32>().is_ok() => "<n>".to_owned(),
         _ if is_task_row && column == AGENT_NAME_COLUMN => "<host>".to_owned(),
         path if path.starts_with('/') && path.len() > 1 => "<path>".to_owned(),
         word => word
@@ -326,6 +333,11 @@ fn what_differs_from_run_to_run_is_made_alike() {
         (
             "01:40:45 default/web: web.0 (tsk_1) runs as process 1676",
             "<time> default/web: web.0 (tsk_<n>) runs as process <n>",
+        ),
+        ("web.0 runs as process 521", "web.0 runs as process <n>"),
+        (
+            "tsk_1  web.0  default  running  healthy  agt_1  521",
+            "tsk_<n> web.0 default running healthy agt_1 <n>",
         ),
         (
             "branch main at fee71f9  Synced",
