@@ -4,7 +4,7 @@ use std::fs;
 use std::time::Instant;
 
 use anyhow::{Context as _, Result, ensure};
-use kelson_package_tester::{Host, output, power_off};
+use kelson_package_tester::{Host, power_off};
 use kelson_testkit::containers::LanHost;
 use kelson_testkit::{S3Store, compiled, status};
 use serde_json::Value;
@@ -46,12 +46,9 @@ pub(crate) fn add_store(cluster: &Cluster) -> Result<S3Store> {
     ] {
         let file = tempfile::NamedTempFile::new()?;
         fs::write(&file, value)?;
-        output(
-            cluster
-                .cli
-                .command(&["secret", "encrypt", name])
-                .stdin(file.reopen()?),
-        )?;
+        let mut encrypt = cluster.cli.command(&["secret", "encrypt", name]);
+        let status = encrypt.stdin(file.reopen()?).status()?;
+        ensure!(status.success(), "cannot encrypt {name}: {status}");
     }
     cluster.repo.commit("add the store")?;
     Ok(store)
