@@ -171,23 +171,43 @@ marks() {
 
 # A server caches the locations of a volume's other copies for ten minutes, and a write to an
 # outdated one fails or stores too few copies. So a volume is read-only for that long after a move.
-declare -A last_writable moved_at
+# The metadata store lists those to reopen, because others can be read-only for being damaged.
+records=/etc/kelson
+sealed() { LIMIT=15s shell "$@" "fs.ls $records" | grep -oP '(^|\s)sealed-\K\d+' || true; }
+
+record_writable() { # LOCATIONS
+    local ids recorded
+    ids=$(awk '$2 == "rw" { print $1 }' <<<"$1")
+    [ -n "$ids" ] || return 0
+    recorded=$(sealed "$(awk -v folder="$records" '{ print "fs.mkdir", folder "/sealed-" $1 }' <<<"$ids")")
+    if grep -qvxF "${recorded:-none}" <<<"$ids"; then
+        echo "cannot record the volumes to move: no gateway reaches the metadata store" >&2 && return 1
+    fi
+}
+
+declare -A last_seen unchanged_since
 reopen_moved_volumes() {
-    local id mode nodes
-    while read -r id mode nodes; do
-        if [ "$mode" = rw ]; then last_writable[$id]=$nodes; fi
-        if [[ $mode == ro && ${last_writable[$id]-$nodes} != "$nodes" && ${nodes//[^ ]/} == "$(printf %$((COPIES - 1))s)" ]]; then
-            ((SECONDS - ${moved_at[$id]:=$SECONDS} > 630)) || continue
-            LIMIT=1m shell lock "$(marks -writable <<<"$id $mode $nodes")" unlock || echo "cannot reopen volume $id" >&2
-        elif [ -n "$id" ]; then
-            unset "moved_at[$id]"
+    local ids list id line
+    ids=$(sealed)
+    [ -n "$ids" ] || return 0
+    # An evacuation holds the lock.
+    LIMIT=10s shell lock unlock && list=$(locations) || return
+    for id in $ids; do
+        line=$(awk -v id="$id" '$1 == id' <<<"$list")
+        if [ "${last_seen[$id]-none}" != "$line" ]; then last_seen[$id]=$line unchanged_since[$id]=$SECONDS; fi
+        ((SECONDS - ${unchanged_since[$id]} > 630)) || continue
+        if [[ $line != *' ro '* ]]; then
+            LIMIT=15s shell "fs.rm -rf $records/sealed-$id" || return
+            unset "last_seen[$id]"
+        elif (($(wc -w <<<"$line") - 2 == COPIES)); then
+            LIMIT=15s shell lock "$(marks -writable <<<"$line")" unlock || return
         fi
     done
 }
 
 # The masters can do this too, but wait forever for a server that fails meanwhile.
 repair() {
-    local list counts previous=$COPIES round
+    local list counts uneven previous=$COPIES round
     until [ "$SPREAD" = node ] || (($(LIMIT=30s shell cluster.ps | grep -cF "* rack:") >= COPIES)); do
         echo "waiting for volume servers in $COPIES zones; with fewer zones, install with spread=node" >&2
         sleep 5
@@ -195,7 +215,6 @@ repair() {
     for ((round = 1; ; round++)); do
         if list=$(locations); then
             counts=$(awk 'NF { print NF - 2 }' <<<"$list" | sort -nu)
-            reopen_moved_volumes <<<"$list"
         else
             list='' counts=0
         fi
@@ -203,11 +222,13 @@ repair() {
         if ((${counts%%$'\n'*} >= COPIES)); then touch replicated; else rm -f replicated; fi
         # Twice in a row, so that a restart copies nothing.
         if [[ $counts != "$COPIES" && $previous != "$COPIES" ]]; then
-            LIMIT=10m shell lock "$(awk -v n="$COPIES" 'NF - 2 != n' <<<"$list" | marks -readonly)" \
+            uneven=$(awk -v n="$COPIES" 'NF - 2 != n' <<<"$list")
+            record_writable "$uneven" && LIMIT=10m shell lock "$(marks -readonly <<<"$uneven")" \
                 'volume.fix.replication -apply' unlock || echo "the repair failed, and is retried" >&2
         elif ((round % 240 == 0)); then
             LIMIT=2m shell 'fs.log.purge -daysAgo=7' 's3.clean.uploads -timeAgo=24h' || echo "the cleanup failed" >&2
         fi
+        ((round % 4 != 1)) || reopen_moved_volumes || echo "cannot reopen moved volumes yet" >&2
         previous=$counts
         sleep 15
     done
@@ -224,13 +245,14 @@ listed_address() {
 
 # Moves this member's data to the others. The shell exits with 0 even if a command fails.
 evacuate() {
-    local node seal
+    local node own
     # A server that is down would look empty.
     socat -u /dev/null "TCP4:$MEMBER.$domain:18080,connect-timeout=10"
     node=$(listed_address)
     if [ -n "$node" ]; then
-        seal=$(locations | awk -v node="$node" 'index($0, " " node)' | marks -readonly)
-        LIMIT=1h shell lock "$seal" "volumeServer.evacuate -node $node -apply" unlock
+        own=$(locations | awk -v node="$node" 'index($0, " " node)')
+        record_writable "$own"
+        LIMIT=1h shell lock "$(marks -readonly <<<"$own")" "volumeServer.evacuate -node $node -apply" unlock
     else
         # A new leader knows a server only after its next heartbeat.
         sleep 15
