@@ -66,9 +66,7 @@ fn prepare_files(work: &Path, script: &str) -> Result<()> {
     run(Command::new("sh").args(["-ec", mark]).current_dir(work))
 }
 
-#[test]
-#[ignore = "slow: cargo xtask test --suite vm"]
-fn in_a_vm_two_tiers_run_on_two_kubernetes_nodes_with_and_without_a_task_user() -> Result<()> {
+fn run_two_tiers(task_user: &str) -> Result<()> {
     if !rustix::process::geteuid().is_root() {
         skip("a Kubernetes node needs root");
         return Ok(());
@@ -87,15 +85,25 @@ fn in_a_vm_two_tiers_run_on_two_kubernetes_nodes_with_and_without_a_task_user() 
     let mut vm = Vm::builder()
         .packages(&Vec::from_iter(PACKAGES.split(' ')))
         .file(work, work)
-        .size(2, 6)
-        .timeout(Duration::from_mins(40))
+        .size(1, 6)
+        .count_instructions()
+        .timeout(Duration::from_mins(80))
         .boot()?;
     vm.run(PREPARE)?;
-    for user in ["nobody", "root"] {
-        // The log is on the guest's disk, where it outlasts a timeout.
-        let logged = format!("({}) >/{user}.log 2>&1 || ! cat /{user}.log", script(user));
-        vm.run(&logged)?;
-        println!("passed with the task user {user}");
-    }
+    // The log is on the guest's disk, where it outlasts a timeout.
+    let script = script(task_user);
+    vm.run(&format!("({script}) >/test.log 2>&1 || ! cat /test.log"))?;
     Ok(())
+}
+
+#[test]
+#[ignore = "slow: cargo xtask test --suite vm"]
+fn in_a_vm_two_tiers_run_on_two_kubernetes_nodes_under_a_task_user() -> Result<()> {
+    run_two_tiers("nobody")
+}
+
+#[test]
+#[ignore = "slow: cargo xtask test --suite vm"]
+fn in_a_vm_two_tiers_run_on_two_kubernetes_nodes_as_root() -> Result<()> {
+    run_two_tiers("root")
 }

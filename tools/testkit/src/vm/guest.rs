@@ -52,7 +52,7 @@ impl Vm {
         tools: &Tree,
         linux: &Path,
         directory: TempDir,
-        (cpus, gibibytes): (u8, u8),
+        machine: &str,
         timeout: Duration,
     ) -> Result<Self> {
         let guardian = Guardian::watch(directory.path(), directory.path())?;
@@ -63,7 +63,7 @@ impl Vm {
         let qemu = tools
             .command("usr/bin/qemu-system-x86_64")
             .args(QEMU_ARGUMENTS.split(' '))
-            .args(["-smp", &cpus.to_string(), "-m", &format!("{gibibytes}G")])
+            .args(machine.split(' '))
             .args(["-L".into(), path("usr/share/qemu")])
             .args(["-L".into(), path("usr/share/seabios")])
             .args(["-append", LINUX_ARGUMENTS, "-kernel"])

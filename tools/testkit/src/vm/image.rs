@@ -22,6 +22,7 @@ pub struct VmBuilder {
     packages: Vec<String>,
     files: Vec<(PathBuf, PathBuf)>,
     size: Option<(u8, u8)>,
+    counts_instructions: bool,
     timeout: Option<Duration>,
 }
 
@@ -41,6 +42,13 @@ impl VmBuilder {
     /// Sets the CPUs and the memory. The default is one CPU and 2 GiB.
     pub fn size(mut self, cpus: u8, gibibytes: u8) -> Self {
         self.size = Some((cpus, gibibytes));
+        self
+    }
+
+    /// Advances the clock of a busy guest by a nanosecond per instruction. Its programs then keep
+    /// their own timeouts however slow the emulation is. All its CPUs share one of the host's.
+    pub fn count_instructions(mut self) -> Self {
+        self.counts_instructions = true;
         self
     }
 
@@ -69,8 +77,13 @@ impl VmBuilder {
         run(format.current_dir(&directory)).context("cannot create the guest's disk")?;
         fs::remove_dir_all(root)?;
         let timeout = self.timeout.unwrap_or(Duration::from_mins(15));
-        let (linux, size) = (system.root.join("vmlinuz"), self.size.unwrap_or((1, 2)));
-        Vm::start(&tools, &linux, directory, size, timeout)
+        let (cpus, gibibytes) = self.size.unwrap_or((1, 2));
+        let mut machine = format!("-smp {cpus} -m {gibibytes}G");
+        if self.counts_instructions {
+            machine += " -icount shift=0";
+        }
+        let linux = system.root.join("vmlinuz");
+        Vm::start(&tools, &linux, directory, &machine, timeout)
     }
 
     fn add_files(&self, root: &Path) -> Result<()> {
