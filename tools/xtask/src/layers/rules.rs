@@ -193,6 +193,7 @@ pub(crate) const CRATES: &[CrateRule] = &[
     rule("kelson-format-v1", &["kelson-state"]),
     rule("kelson-atomic-file", &[]),
     rule("kelson-backoff", &[]),
+    rule("base2histogram", &[]),
     rule("kelson-agent-catalog", &["kelson-model"]),
     rule(
         "kelson-agent-dns",
