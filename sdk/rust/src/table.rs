@@ -1,10 +1,13 @@
 //! Rows in the order of their keys, in short runs.
 //!
 //! Rows mostly come in order, and are read a workload at a time. Both take several times the fuel
-//! in a `BTreeMap`, whose nodes also stay half empty then.
+//! in a `BTreeMap`, whose nodes also stay half empty then. Runs are grouped in pages, so that the
+//! cost of an insertion does not grow with the table.
 
 /// The most rows of a run: what a row that comes between others has to move.
 const RUN: usize = 32;
+/// The most runs of a page: what a new run has to move.
+const PAGE: usize = 128;
 
 /// A row, which has its key in it.
 pub(crate) trait Keyed {
@@ -20,39 +23,104 @@ type Place = (usize, usize);
 #[derive(Debug, Clone)]
 pub(crate) struct Table<T> {
     /// None is empty.
-    runs: Vec<Vec<T>>,
-    /// Behind the row that was put last. A guess, which may be nowhere.
-    next: Place,
+    pages: Vec<Page<T>>,
 }
 
 impl<T> Default for Table<T> {
     fn default() -> Self {
-        Self {
-            runs: Vec::new(),
-            next: (0, 0),
-        }
+        Self { pages: Vec::new() }
     }
 }
 
 impl<T: Keyed> Table<T> {
     pub(crate) fn iter(&self) -> impl Iterator<Item = &T> {
-        self.runs.iter().flatten()
+        self.pages.iter().flat_map(|page| &page.runs).flatten()
     }
 
     pub(crate) fn get(&self, key: T::Key) -> Option<&T> {
-        let (run, at) = self.find(key);
-        self.runs.get(run)?.get(at).filter(|row| row.key() == key)
+        self.pages.get(self.page_of(key))?.get(key)
     }
 
     /// The same, to change anything but its key.
     pub(crate) fn get_mut(&mut self, key: T::Key) -> Option<&mut T> {
+        let at = self.page_of(key);
+        self.pages.get_mut(at)?.get_mut(key)
+    }
+
+    /// The rows from one key on and before another, in parts.
+    pub(crate) fn between(&self, from: T::Key, to: T::Key) -> impl Iterator<Item = &[T]> + Clone {
+        let pages = self.pages.get(self.page_of(from)..=self.page_of(to));
+        let pages = pages.unwrap_or_default().iter();
+        pages.flat_map(move |page| page.between(from, to))
+    }
+
+    /// Takes a row in place of that with its key. Returns whether there was none.
+    #[inline]
+    pub(crate) fn put(&mut self, row: T) -> bool {
+        let at = self.page_of(row.key());
+        let Some(page) = self.pages.get_mut(at) else {
+            self.pages.push(Page::of(vec![vec![row]]));
+            return true;
+        };
+        let is_new = page.put(row);
+        if page.runs.len() > PAGE {
+            let later = Page::of(page.runs.split_off(PAGE / 2));
+            self.pages.insert(at + 1, later);
+        }
+        is_new
+    }
+
+    pub(crate) fn remove(&mut self, key: T::Key) -> Option<T> {
+        let at = self.page_of(key);
+        let page = self.pages.get_mut(at)?;
+        let row = page.remove(key);
+        if page.runs.is_empty() {
+            self.pages.remove(at);
+        }
+        row
+    }
+
+    /// The last page that starts at or before a key, or else the first.
+    #[inline]
+    fn page_of(&self, key: T::Key) -> usize {
+        let is_reached = |page: &Page<T>| {
+            let first = page.runs.first().and_then(|rows| rows.first());
+            first.is_some_and(|row| row.key() <= key)
+        };
+        match self.pages.as_slice() {
+            [] | [_] => 0,
+            [_, .., last] if is_reached(last) => self.pages.len() - 1,
+            [_, later @ ..] => later.partition_point(is_reached),
+        }
+    }
+}
+
+/// Consecutive runs of a table.
+#[derive(Debug, Clone)]
+struct Page<T> {
+    /// None is empty.
+    runs: Vec<Vec<T>>,
+    /// Behind the row that was put last. A guess, which may be nowhere.
+    next: Place,
+}
+
+impl<T: Keyed> Page<T> {
+    fn of(runs: Vec<Vec<T>>) -> Self {
+        Self { runs, next: (0, 0) }
+    }
+
+    fn get(&self, key: T::Key) -> Option<&T> {
+        let (run, at) = self.find(key);
+        self.runs.get(run)?.get(at).filter(|row| row.key() == key)
+    }
+
+    fn get_mut(&mut self, key: T::Key) -> Option<&mut T> {
         let (run, at) = self.find(key);
         let row = self.runs.get_mut(run)?.get_mut(at);
         row.filter(|row| row.key() == key)
     }
 
-    /// The rows from one key on and before another, in parts.
-    pub(crate) fn between(&self, from: T::Key, to: T::Key) -> impl Iterator<Item = &[T]> + Clone {
+    fn between(&self, from: T::Key, to: T::Key) -> impl Iterator<Item = &[T]> + Clone {
         let ((first, start), (last, end)) = (self.find(from), self.find(to));
         (first..=last).filter_map(move |run| {
             let rows = self.runs.get(run)?;
@@ -61,9 +129,8 @@ impl<T: Keyed> Table<T> {
         })
     }
 
-    /// Takes a row in place of that with its key. Returns whether there was none.
     #[inline]
-    pub(crate) fn put(&mut self, row: T) -> bool {
+    fn put(&mut self, row: T) -> bool {
         let key = row.key();
         let (run, at) = self.find_near(key).unwrap_or_else(|| self.find(key));
         self.next = (run, at + 1);
@@ -101,7 +168,7 @@ impl<T: Keyed> Table<T> {
         self.runs.insert(run + 1, later);
     }
 
-    pub(crate) fn remove(&mut self, key: T::Key) -> Option<T> {
+    fn remove(&mut self, key: T::Key) -> Option<T> {
         let (run, at) = self.find(key);
         let rows = self.runs.get_mut(run)?;
         let row = (rows.get(at)?.key() == key).then(|| rows.remove(at));
@@ -166,6 +233,32 @@ mod tests {
                 assert!(table.between(from, to).flatten().eq(rows));
             }
             assert!(table.iter().eq(map.values()));
+        }
+    }
+
+    #[test]
+    fn pages_split_and_disappear_without_losing_rows() {
+        const KEYS: u32 = 20_011;
+        for stride in [1, 1000, KEYS - 1] {
+            let (mut table, mut map) = (Table::default(), BTreeMap::new());
+            let keys = || (0..KEYS).map(|step| step * stride % KEYS);
+            for key in keys() {
+                assert!(table.put((key, 0)));
+                map.insert(key, (key, 1));
+            }
+            assert!(keys().all(|key| !table.put((key, 1))));
+            assert!(table.pages.len() > 4);
+            assert!(table.pages.iter().all(|page| page.runs.len() <= PAGE));
+            for (step, key) in keys().enumerate() {
+                if step % 997 == 0 {
+                    let rows = map.range(key / 2..key).map(|(_, row)| row);
+                    assert!(table.between(key / 2, key).flatten().eq(rows));
+                    assert!(table.iter().eq(map.values()));
+                }
+                assert_eq!(table.get(key), Some(&(key, 1)));
+                assert_eq!(table.remove(key), map.remove(&key));
+            }
+            assert!(table.pages.is_empty());
         }
     }
 }

@@ -193,6 +193,35 @@ fn a_large_service_fits_the_budget_of_its_turns() {
 }
 
 #[test]
+fn a_million_interleaved_tasks_are_restored_within_the_budget() {
+    const WORKLOADS: u64 = 1_000;
+    let bench = Bench::new();
+    let spec = SPEC.replace(r#""instances":3"#, r#""instances":1000"#);
+    let task = |number: u64| TaskRow {
+        workload: WorkloadId(number % WORKLOADS + 1),
+        ..running(
+            number + 1,
+            u32::try_from(number / WORKLOADS).unwrap(),
+            AgentId(number % 5_000),
+        )
+    };
+    let mut turn = request("null");
+    turn.component = bench.load("kelson-plugin-service").unwrap().0;
+    turn.now = ClusterTime(60_000);
+    turn.view = Arc::new(View {
+        rows: SeatRows {
+            workloads: (1..=WORKLOADS).map(|id| workload(id, 1)).collect(),
+            tasks: (0..1_000_000).map(task).collect(),
+            agents: Vec::new(),
+        },
+        specs: (1..=WORKLOADS).map(|id| ((id, 1), spec.clone())).collect(),
+    });
+    let outcome = bench.host.turn(&turn).unwrap();
+    assert!(launched(&outcome).is_empty());
+    assert!(!outcome.operations.is_empty());
+}
+
+#[test]
 fn when_tasks_have_to_go_is_told_row_by_row_where_one_has_to() {
     let bench = Bench::new();
     let mut turn = request("turn deadlines 0\nturn deadlines 1");
