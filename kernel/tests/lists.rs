@@ -52,6 +52,11 @@ async fn objects_are_filtered_then_sorted_then_paged() {
         ("kind=job,flock&namespace=bank", "cobweb", None),
         ("health=Healthy,Degraded", "", None),
         ("health=Unknown&source=dev&name=web", "web", None),
+        ("name=web&namespace=shop", "", None),
+        ("name=web&namespace=shop&children=true", "web", None),
+        ("name=web-2&namespace=shop&kind=flock", "web-2", None),
+        ("after=Flock/shop/web-10&limit=1", "web-2", Some(2)),
+        ("after=Flock/shop/eu/deleted", "web", None),
         ("selector=tier=front,!canary", "web-2", None),
         ("selector=tier==db", "cobweb", None),
         ("selector=tier!=front", "cobweb web", None),
@@ -84,6 +89,9 @@ async fn an_invalid_parameter_is_rejected_with_the_valid_values() {
         ("tasks?selector==b", "KEY=VALUE"),
         ("tasks?selector=a,,b", "KEY=VALUE"),
         ("task?task=web", "tsk_1"),
+        ("tasks?after=web", "tsk_1"),
+        ("status?after=web", "KIND/NAMESPACE/NAME"),
+        ("agents?after=agt_1", "no filter `after`"),
         ("audit?since=1&sort=index", "cannot be combined"),
         ("search", "`q` is required"),
         (&long, "1024 bytes"),
@@ -103,10 +111,16 @@ async fn tasks_are_found_by_agent_state_and_id() {
     let by_name = format!("agent={}", task["agentName"].as_str().unwrap());
     let by_agent_name = by_name.replace("agent=", "q=");
     let by_slot = format!("q=/{}", task["name"].as_str().unwrap());
+    let by_object = format!("name={}", task["workload"]["name"].as_str().unwrap());
+    let on_other_agent = format!("{by_object}&agent=agt_2");
     let by_other_slot = by_slot.replace(".0", ".1");
     for (matching, other) in [
         ("agent=agt_1", "agent=agt_2"),
         (&by_name, "agent=unknown"),
+        (&by_object, "name=unknown"),
+        (&by_object, &on_other_agent),
+        ("agent=agt_1", "agent=agt_1&after=tsk_1"),
+        ("all=true", "after=tsk_1"),
         ("state=failed,staging", "state=running"),
         ("q=tsk_1+agt_1", "q=tsk_2"),
         ("q=K_1+gt_", "q=s1"),

@@ -126,6 +126,7 @@ pub(crate) struct QueryParams {
     pub(super) port: Option<String>,
     pub(super) q: Option<String>,
     pub(super) sort: Option<String>,
+    pub(super) after: Option<String>,
     pub(super) offset: Option<usize>,
     pub(super) limit: Option<usize>,
     pub(super) selector: Option<String>,

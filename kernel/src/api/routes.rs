@@ -27,7 +27,8 @@ const CHILDREN: &str = "children:boolean";
 const OBJECT: &str = "kind! namespace name!";
 const OPTIONAL_OBJECT: &str = "kind namespace name";
 const PERIOD: &str = "kind namespace name agent since until stale:boolean min_index:integer";
-const OBJECT_FILTERS: &str = "namespace kind health sync source selector workloads:boolean";
+const OBJECT_FILTERS: &str =
+    "namespace kind name health sync source selector workloads:boolean after";
 
 /// All routes.
 pub(super) fn routes() -> impl Iterator<Item = Route> {
@@ -136,7 +137,7 @@ fn workloads() -> Vec<Route> {
             .on_leader(),
         get::<Paged<report::TaskList>>("/v1/tasks", "List tasks")
             .query(CHILDREN)
-            .read("namespace all:boolean kind name agent state selector")
+            .read("namespace all:boolean kind name agent state selector after")
             .paged()
             .to(lists::tasks::list),
         get::<report::TaskRow>("/v1/task", "Get a task")

@@ -110,10 +110,7 @@ pub fn sources_with_sync(
     state: &State,
     now: WallTime,
 ) -> impl Iterator<Item = (&SourceRecord, Sync)> {
-    let differing = state
-        .objects
-        .values()
-        .filter(|it| it.sync() != Sync::Synced);
+    let differing = state.unsynced_objects();
     let differing: BTreeSet<&str> = differing.filter_map(|it| it.source.as_deref()).collect();
     state.sources_in_order().map(move |record| {
         // A source counts as out of sync for as long as it is suspended or pinned.

@@ -26,6 +26,7 @@ mod drift_size_limits;
 mod isolation;
 mod journal;
 mod lookup_index;
+mod lookups;
 mod members;
 mod namespaces;
 mod network_policy;

@@ -2,7 +2,7 @@
 
 use std::fmt::{Arguments, Write};
 
-use kelson_model::object::ObjectKey;
+use kelson_model::object::{Namespace, ObjectKey};
 use kelson_model::selector::{Selector, SelectorError};
 use serde::de::DeserializeOwned;
 use serde::de::value::{Error, StrDeserializer};
@@ -125,6 +125,15 @@ impl<'a> KeyFilter<'a> {
         })
     }
 
+    /// The only namespace that is accepted, if there is one.
+    pub(super) fn single_namespace(&self) -> Option<&Namespace> {
+        let namespaces = &self.namespaces;
+        namespaces
+            .root
+            .as_ref()
+            .filter(|_| !namespaces.has_children)
+    }
+
     pub(super) fn accepts(&self, key: &ObjectKey) -> bool {
         self.namespaces.contains(&key.namespace)
             && self.name.is_none_or(|it| key.name == it)
@@ -136,6 +145,7 @@ impl<'a> KeyFilter<'a> {
 /// takes for matches.
 pub(crate) fn allow_only(params: &QueryParams, supported: &[&str]) -> Result<(), HttpError> {
     let given = [
+        ("after", params.after.is_some()),
         ("agent", params.agent.is_some()),
         ("health", params.health.is_some()),
         ("selector", params.selector.is_some()),

@@ -2,7 +2,7 @@
 
 use axum::Extension;
 use axum::extract::State as Shared;
-use kelson_model::object::{Health, Sync};
+use kelson_model::object::{Health, ObjectKey, Sync};
 use kelson_model::report::{ObjectStatus, StatusReport};
 use kelson_model::summary::Paged;
 use kelson_model::time::WallTime;
@@ -125,6 +125,15 @@ pub(crate) fn health_rank(health: Health) -> u64 {
     }
 }
 
+/// Parses the `after` parameter, `KIND/NAMESPACE/NAME`.
+fn parse_cursor(text: &str) -> Result<ObjectKey, HttpError> {
+    let key = text.split_once('/').and_then(|(kind, rest)| {
+        let (namespace, name) = rest.rsplit_once('/')?;
+        Some(ObjectKey::new(kind, namespace.parse().ok()?, name))
+    });
+    key.ok_or_else(|| HttpError::bad_request("invalid `after`: expected KIND/NAMESPACE/NAME"))
+}
+
 fn select<'a>(
     state: &'a State,
     statuses: &'a Statuses,
@@ -132,16 +141,18 @@ fn select<'a>(
 ) -> Result<(Vec<StatusRow<'a>>, Option<usize>), HttpError> {
     allow_only(
         params,
-        &["health", "selector", "source", "sync", "workloads"],
+        &["after", "health", "selector", "source", "sync", "workloads"],
     )?;
     let (keys, selector) = (KeyFilter::parse(params)?, selector(params)?);
     let healths = AnyOf::<Health>::parse("health", params.health.as_deref())?;
     let syncs = AnyOf::<Sync>::parse("sync", params.sync.as_deref())?;
     let sources = AnyOf::<String>::parse("source", params.source.as_deref())?;
     let mut terms = Terms::parse(params.q.as_deref())?;
-    let rows = statuses.rows(state).filter(|row| {
+    let after = params.after.as_deref().map(parse_cursor).transpose()?;
+    let matches = |row: &StatusRow<'a>| {
         let object = row.object;
         keys.accepts(&object.key)
+            && Some(&object.key) > after.as_ref()
             && params
                 .workloads
                 .is_none_or(|it| it == object.workload.is_some())
@@ -150,9 +161,17 @@ fn select<'a>(
             && terms.occur_in(format_args!("{}", object.key))
             && healths.accepts(|it| *it == row.status().health)
             && syncs.accepts(|it| *it == row.status().sync)
-    });
+    };
+    let rows = match params.name.as_deref() {
+        Some(name) => {
+            let objects = state.objects_named(name, keys.single_namespace());
+            let rows = objects.into_iter().map(|it| StatusRow::uncached(state, it));
+            rows.filter(matches).collect()
+        }
+        None => statuses.rows(state).filter(matches).collect(),
+    };
     Paging::from_params(params).apply::<StatusRow<'a>>(
-        rows.collect(),
+        rows,
         &[
             ("name", &|it| SortKey::name(&it.object.key.name)),
             ("kind", &|it| SortKey::text(&it.object.key.kind)),

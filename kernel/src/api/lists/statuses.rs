@@ -30,22 +30,18 @@ pub(crate) struct BriefStatus {
 }
 
 /// One lazily computed status per object of a state, in key order.
-pub(crate) struct Statuses(Box<[OnceLock<BriefStatus>]>);
+#[derive(Default)]
+pub(crate) struct Statuses(OnceLock<Box<[OnceLock<BriefStatus>]>>);
 
 impl Statuses {
-    /// Statuses that no other request shares, as a redacted state requires.
-    fn private(state: &State) -> Arc<Self> {
-        let cells = (0..state.objects.len()).map(|_| OnceLock::new());
-        Arc::new(Self(cells.collect()))
-    }
-
     /// The objects of `state`, which must be the state that these statuses were created for.
     pub(crate) fn rows<'a>(&'a self, state: &'a State) -> impl Iterator<Item = StatusRow<'a>> {
-        let objects = state.objects.values().zip(&self.0);
+        let empty = || (0..state.objects.len()).map(|_| OnceLock::new()).collect();
+        let objects = state.objects.values().zip(self.0.get_or_init(empty));
         objects.map(move |(object, cell)| StatusRow {
             state,
             object,
-            cell,
+            cell: Some(cell),
         })
     }
 }
@@ -54,12 +50,21 @@ impl Statuses {
 pub(crate) struct StatusRow<'a> {
     pub(crate) object: &'a Object,
     state: &'a State,
-    cell: &'a OnceLock<BriefStatus>,
+    cell: Option<&'a OnceLock<BriefStatus>>,
 }
 
-impl StatusRow<'_> {
+impl<'a> StatusRow<'a> {
+    /// The row of an object that was found without a scan.
+    pub(super) fn uncached(state: &'a State, object: &'a Object) -> Self {
+        Self {
+            object,
+            state,
+            cell: None,
+        }
+    }
+
     pub(crate) fn status(self) -> BriefStatus {
-        *self.cell.get_or_init(|| {
+        let compute = || {
             let status = report::object_status(self.state, self.object);
             BriefStatus {
                 health: status.health,
@@ -68,7 +73,9 @@ impl StatusRow<'_> {
                 rollout: status.rollout.map(|it| it.state),
                 is_stalled: STALLED.contains(&status.reason.as_deref().unwrap_or_default()),
             }
-        })
+        };
+        self.cell
+            .map_or_else(compute, |it| *it.get_or_init(compute))
     }
 }
 
@@ -86,14 +93,14 @@ impl StatusCache {
     /// Redaction can change the status of a source, so a redacted state bypasses the cache.
     pub(crate) fn get(&self, state: &State, is_redacted: bool) -> Arc<Statuses> {
         if is_redacted {
-            return Statuses::private(state);
+            return Arc::default();
         }
         let mut latest = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         latest.take_if(|it| it.index != state.index || it.cluster != state.cluster);
         let latest = latest.get_or_insert_with(|| Latest {
             cluster: state.cluster.clone(),
             index: state.index,
-            statuses: Statuses::private(state),
+            statuses: Arc::default(),
         });
         Arc::clone(&latest.statuses)
     }

@@ -93,7 +93,13 @@ fn select<'a>(
     state: &'a State,
     params: &QueryParams,
 ) -> Result<(Vec<TaskRef<'a>>, Option<usize>), HttpError> {
-    allow_only(params, &["agent", "selector", "state"])?;
+    allow_only(params, &["after", "agent", "selector", "state"])?;
+    let after = params
+        .after
+        .as_deref()
+        .map(str::parse::<TaskId>)
+        .transpose();
+    let after = after.map_err(|it| HttpError::bad_request(format!("invalid `after`: {it}")))?;
     let (keys, selector) = (KeyFilter::parse(params)?, selector(params)?);
     let states = AnyOf::<TaskState>::parse("state", params.states.as_deref())?;
     let includes_terminated = params.all == Some(true) || !states.is_empty();
@@ -117,6 +123,7 @@ fn select<'a>(
     };
     let matches = |task: &TaskRef<'a>| {
         (includes_terminated || !task.state().is_terminal())
+            && Some(task.id()) > after
             && has_key(task.object())
             && states.accepts(|it| *it == report::shown_state(*task))
             && selected
@@ -124,14 +131,18 @@ fn select<'a>(
                 .is_none_or(|it| it.contains(&task.workload()))
             && text.matches(*task)
     };
-    let mut rows: Vec<TaskRef<'a>> = match agents.ids() {
-        None => state.tasks.iter().filter(matches).collect(),
-        Some(ids) => {
+    let by_id = |mut rows: Vec<TaskRef<'a>>| {
+        rows.sort_unstable_by_key(|it| it.id());
+        rows
+    };
+    let mut rows: Vec<TaskRef<'a>> = match (agents.ids(), params.name.as_deref(), after) {
+        (Some(ids), _, _) => {
             let tasks = ids.iter().flat_map(|it| state.tasks_on(*it));
-            let mut rows: Vec<_> = tasks.filter(matches).collect();
-            rows.sort_unstable_by_key(|it| it.id());
-            rows
+            by_id(tasks.filter(matches).collect())
         }
+        (None, Some(name), _) => by_id(state.tasks_named(name).filter(matches).collect()),
+        (None, None, Some(after)) => state.tasks.since(after).filter(matches).collect(),
+        (None, None, None) => state.tasks.iter().filter(matches).collect(),
     };
     let mut paging = Paging::from_params(params);
     // The rows are already ordered by ID.

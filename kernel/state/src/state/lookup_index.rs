@@ -6,7 +6,7 @@ use imbl::{OrdMap, OrdSet};
 use kelson_model::agent::AgentState;
 use kelson_model::drift::{DriftState, Plane};
 use kelson_model::id::{AgentId, TaskId, WorkloadId};
-use kelson_model::object::{Namespace, ObjectKey};
+use kelson_model::object::{Namespace, ObjectKey, Sync};
 use kelson_model::quantity::{Bytes, MilliCpus};
 use kelson_model::resources::{Amount, Resources};
 
@@ -55,6 +55,8 @@ pub(super) struct LookupIndex {
     workloads: OrdMap<WorkloadId, Arc<Object>>,
     /// Workloads whose count the autoscaler sets.
     pub(super) autoscaled: OrdSet<WorkloadId>,
+    /// Objects that are not in sync with their source.
+    pub(super) unsynced: OrdSet<ObjectKey>,
     handlers: OrdMap<String, Handlers>,
     terminating: OrdSet<ObjectKey>,
     /// Tasks with open agent drift.
@@ -138,8 +140,14 @@ impl LookupIndex {
         self.tokens.get(token).copied()
     }
 
-    /// Indexes an object if it has a workload.
+    /// Indexes an object by its sync status and its workload.
     pub(super) fn put_object(&mut self, object: &Arc<Object>) {
+        let key = &object.key;
+        match (object.sync() != Sync::Synced, self.unsynced.contains(key)) {
+            (true, false) => self.unsynced.insert(key.clone()),
+            (false, true) => self.unsynced.remove(key),
+            (true, true) | (false, false) => None,
+        };
         if let Some(workload) = object.workload {
             self.workloads.insert(workload, Arc::clone(object));
             match (object.scale.is_some(), self.autoscaled.contains(&workload)) {

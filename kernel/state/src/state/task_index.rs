@@ -1,4 +1,4 @@
-//! Indexes tasks by workload, slot and agent, and counts them by seat. A query's cost is
+//! Indexes tasks by workload, name, slot and agent, and counts them by seat. A query's cost is
 //! proportional to its result.
 
 use std::sync::Arc;
@@ -180,6 +180,8 @@ struct AgentTasks {
 #[derive(Debug, Clone, Default, PartialEq)]
 pub(super) struct TaskIndex {
     workloads: OrdMap<WorkloadId, Arc<WorkloadTasks>>,
+    /// The object name of each workload that has tasks, also if the object was deleted.
+    names: OrdSet<(String, WorkloadId)>,
     agents: OrdMap<AgentId, Arc<AgentTasks>>,
     /// The number of live tasks per seat, omitting zeros.
     seats: OrdMap<Arc<SeatId>, u64>,
@@ -210,12 +212,13 @@ impl TaskIndex {
         let counted = |task: TaskRef<'_>| (task.state(), task.health());
         let (stage, stage_before) = (Stage::for_task(task), before.map(Stage::for_task));
         let counts_changed = before.map(counted) != Some(counted(task));
-        let mut needs_touch = false;
+        let (mut needs_touch, mut is_first) = (false, false);
         let was_failing = before.is_some_and(TaskRef::is_failing_checks);
         if counts_changed || was_failing != task.is_failing_checks() || stage_before != Some(stage)
         {
             change_at(&mut self.workloads, &task.workload(), |own| {
                 let own = Arc::make_mut(own);
+                is_first = own.is_empty();
                 if let Some(before) = stage_before.filter(|before| *before != stage) {
                     own.leave(before, task);
                 }
@@ -229,6 +232,14 @@ impl TaskIndex {
                     own.touched_at = at;
                 }
             });
+        }
+        // A rename rewrites all tasks of its workload in one entry.
+        let renamed = before.filter(|it| it.object().name != task.object().name);
+        if let Some(before) = renamed {
+            self.names.remove(&name_entry(before));
+        }
+        if is_first || renamed.is_some() {
+            self.names.insert(name_entry(task));
         }
         let was_live = before.is_some_and(is_live);
         if before.is_none() || was_live != is_live(task) {
@@ -263,6 +274,7 @@ impl TaskIndex {
             own.counts = own.counts.minus(Counts::for_task(task));
             if own.is_empty() {
                 self.workloads.remove(&workload);
+                self.names.remove(&name_entry(task));
             }
         }
         if let Some(own) = self.agents.get_mut(&agent) {
@@ -356,6 +368,13 @@ impl TaskIndex {
             .is_some_and(|(seat, _)| seat.framework == *framework)
     }
 
+    /// The workloads whose tasks belong to an object of this name.
+    pub(super) fn workloads_named(&self, name: &str) -> impl Iterator<Item = WorkloadId> + use<'_> {
+        let bound = |id| (name.to_owned(), WorkloadId(id));
+        let entries = self.names.range(bound(0)..=bound(u64::MAX));
+        entries.map(|(_, workload)| *workload)
+    }
+
     pub(super) fn of_workload(&self, workload: WorkloadId) -> impl Iterator<Item = TaskId> + '_ {
         let own = self.workloads.get(&workload).into_iter();
         let places = own.flat_map(|own| own.live.iter().chain(&own.ended).chain(&own.forgotten));
@@ -435,6 +454,10 @@ fn change_at<K: Ord + Clone, V: Clone + Default>(
     let mut new = V::default();
     change(&mut new);
     map.insert(key.clone(), new);
+}
+
+fn name_entry(task: TaskRef<'_>) -> (String, WorkloadId) {
+    (task.object().name.clone(), task.workload())
 }
 
 fn of_slot(slot: u32) -> std::ops::RangeInclusive<SlotKey> {

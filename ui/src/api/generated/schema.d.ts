@@ -6266,11 +6266,13 @@ export interface operations {
                 children?: boolean;
                 namespace?: string;
                 kind?: string;
+                name?: string;
                 health?: string;
                 sync?: string;
                 source?: string;
                 selector?: string;
                 workloads?: boolean;
+                after?: string;
                 stale?: boolean;
                 lease?: boolean;
                 min_index?: number;
@@ -7054,11 +7056,13 @@ export interface operations {
                 children?: boolean;
                 namespace?: string;
                 kind?: string;
+                name?: string;
                 health?: string;
                 sync?: string;
                 source?: string;
                 selector?: string;
                 workloads?: boolean;
+                after?: string;
                 stale?: boolean;
                 lease?: boolean;
                 min_index?: number;
@@ -7138,6 +7142,7 @@ export interface operations {
                 agent?: string;
                 state?: string;
                 selector?: string;
+                after?: string;
                 stale?: boolean;
                 lease?: boolean;
                 min_index?: number;

@@ -51,6 +51,8 @@ fn a_renamed_workload_keeps_its_tasks_and_volumes_and_no_turn_counts_that_knew_t
         assert_eq!(world.object(&service(to)).generation, 1);
         assert_eq!(*world.seen(task).object(), service(to));
         assert_eq!(told(&world, task), before);
+        let named = |name| Vec::from_iter(world.state.tasks_named(name).map(|it| it.id()));
+        assert_eq!((named(from), named(to)), (vec![], vec![task]));
     }
     let reply = world.apply(Command::CommitTurn(under_way));
     assert!(matches!(reply, Reply::Void { .. }), "{reply:?}");
@@ -97,6 +99,25 @@ fn nothing_is_renamed_that_is_elsewhere_is_suspended_or_would_get_the_volumes_of
     let suspended = world.stage(SOURCE, vec![www], Vec::new());
     assert_eq!(world.refused(suspended).code, Code::StalePlan);
     assert_eq!(world.workload(&web), workload);
+}
+
+#[test]
+fn a_name_finds_the_tasks_of_its_object_and_of_a_deleted_predecessor() {
+    let mut world = world();
+    let agent = world.attach(keeper(4, 1024));
+    let mut deploy = |name| {
+        world.serve(&service(name), spec("a", 1));
+        let task = world.launch(&service(name), 0, agent);
+        world.say(task, TaskState::Running);
+        task
+    };
+    let (old, _other) = (deploy("web"), deploy("web-2"));
+    world.commit(Vec::new(), vec![service("web")]);
+    world.serve(&service("web"), spec("b", 1));
+    let new = world.launch(&service("web"), 0, agent);
+    let tasks = world.state.tasks_named("web").map(|it| it.id());
+    assert_eq!(Vec::from_iter(tasks), [old, new]);
+    assert!(through_snapshot(&world.state) == world.state);
 }
 
 #[test]
