@@ -8,8 +8,8 @@ use kelson_model::endpoints::VirtualIpReport;
 use kelson_model::request::{Request, SetVirtualIpRange};
 use serde_json::json;
 
+use crate::commands::options::lists::scope;
 use crate::commands::options::stale::Freshness;
-use crate::commands::options::target::scope;
 use crate::context::Context;
 use crate::exit::Exit;
 use crate::output::{Cell, Table, eprint_line, print};

@@ -9,7 +9,8 @@ use kelson_model::id::TaskId;
 use kelson_model::report::TaskRow;
 use kelson_model::task::TaskState;
 
-use crate::commands::options::target::{Target, newest_task, tasks};
+use crate::commands::options::lists::TaskFilter;
+use crate::commands::options::target::{Target, newest_task};
 use crate::context::Context;
 use crate::exit::{Exit, Failure};
 use crate::output::eprint_line;
@@ -26,8 +27,8 @@ pub(super) async fn running_task(
     }
     let target: Target = what.parse().map_err(Failure::usage)?;
     let key = target.find_workload(client, context).await?;
-    let mut rows = tasks(client, Some(&key.namespace)).await?.items;
-    rows.retain(|row| row.workload == key && row.state == TaskState::Running);
+    let mut rows = TaskFilter::of_object(&key).fetch(client).await?.items;
+    rows.retain(|row| row.state == TaskState::Running);
     let count = rows.len();
     let chosen = rows.into_iter().min_by_key(|row| {
         let slot = row

@@ -13,8 +13,9 @@ use serde_json::Value;
 
 use super::drift_resolution::DriftResolution;
 use super::source::source_objects;
+use crate::commands::options::lists::{keys, scope, status};
 use crate::commands::options::stale::Freshness;
-use crate::commands::options::target::{Target, keys, scope, status};
+use crate::commands::options::target::Target;
 use crate::commands::options::watch::WatchFlag;
 use crate::context::Context;
 use crate::exit::Exit;

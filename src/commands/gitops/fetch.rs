@@ -19,7 +19,7 @@ use kelson_model::request::{AskFetch, Request};
 
 use super::source::{print_result, resolve_name_in, source_names};
 use crate::commands::inspect::status::short_revision;
-use crate::commands::options::target::status;
+use crate::commands::options::lists::{source_statuses, status};
 use crate::connect::OutageRetry;
 use crate::context::Context;
 use crate::exit::{Exit, Failure};
@@ -126,7 +126,7 @@ async fn poll(
         let message = format!("{source}: {}", fetch.error.unwrap_or_default());
         return Err(Failure::new(Exit::Refused, message));
     };
-    let sources = status(client, namespace).await?.sources;
+    let sources = source_statuses(client, namespace).await?;
     let known = sources.iter().find(|it| it.name == source);
     let follows = known.and_then(|it| sync_outcome(it, &revision));
     Ok(follows.map(|it| format!("{source}: {} is fetched; {it}", short_revision(&revision))))

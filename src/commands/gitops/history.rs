@@ -21,7 +21,8 @@ use serde::Serialize;
 
 use super::source::SourceFlag;
 use crate::commands::inspect::status::short_revision;
-use crate::commands::options::target::{Target, scope, status, task};
+use crate::commands::options::lists::{scope, status};
+use crate::commands::options::target::{Target, task};
 use crate::context::Context;
 use crate::exit::{Exit, Failure};
 use crate::output::{

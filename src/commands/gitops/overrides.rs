@@ -22,7 +22,8 @@ use super::source::{SourceFlag, print_result, source_objects};
 use super::{history, stale_target};
 use crate::commands::inspect::status::short_revision;
 use crate::commands::manifests::local::resolve_revision;
-use crate::commands::options::target::{Target, status};
+use crate::commands::options::lists::source_statuses;
+use crate::commands::options::target::Target;
 use crate::context::Context;
 use crate::exit::{Exit, Failure};
 
@@ -235,7 +236,7 @@ async fn with_caveats(client: &Client, set: &SetOverride, consequence: &str) -> 
         Order::Suspend(object) => object.as_ref().map(|key| &key.namespace),
         Order::Pin(_) | Order::Promote(_) | Order::Approve(_) => None,
     };
-    let sources = status(client, limit).await.map(|it| it.sources);
+    let sources = source_statuses(client, limit).await;
     let source = sources.iter().flatten().find(|it| it.name == set.source);
     let beside = environment_caveat(set, sources.iter().flatten().map(|it| it.name.as_str()));
     match source.and_then(|it| blocking_override(&it.overrides)) {

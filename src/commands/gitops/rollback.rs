@@ -21,7 +21,7 @@ use tokio::time::Instant;
 
 use super::overrides::{OverrideFlags, new_override, pin_notice};
 use super::source::SourceFlag;
-use crate::commands::options::target::{scope, status};
+use crate::commands::options::lists::{scope, source_statuses};
 use crate::context::Context;
 use crate::exit::{Exit, Failure};
 use crate::output::{eprint_line, print, sanitize};
@@ -100,7 +100,7 @@ async fn release_guard(
 ) -> Result<()> {
     let deadline = Instant::now() + GUARD_TIMEOUT;
     while Instant::now() < deadline {
-        let mut sources = status(client, limit).await?.sources.into_iter();
+        let mut sources = source_statuses(client, limit).await?.into_iter();
         if let Some(found) = sources
             .find(|it| it.name == source && it.observed.as_deref() == Some(revision.as_str()))
         {

@@ -23,7 +23,7 @@ use kelson_reconciler_core::manifest::{Kinds, declaration_errors};
 use serde_json::{Map, Value, json};
 
 use crate::commands::inspect::status::{health_tint, short_revision, sync_tint};
-use crate::commands::options::target::status;
+use crate::commands::options::lists::{keys, status};
 use crate::context::Context;
 use crate::exit::{Exit, Failure};
 use crate::output::{Cell, Palette, Table, eprint_line, from_yaml, print, sanitize};
@@ -192,7 +192,7 @@ pub(crate) fn resolve_name_in<'a>(
 /// # Errors
 /// When the report has an invalid namespace.
 pub(crate) fn source_names(report: &StatusReport) -> Result<BTreeSet<String>> {
-    let keys = crate::commands::options::target::keys(report)?;
+    let keys = keys(report)?;
     let declaring = keys
         .iter()
         .filter(|key| declared::declares_source(&key.kind));
@@ -238,7 +238,7 @@ pub(crate) async fn source_objects(
     report
         .objects
         .retain(|it| it.source.as_ref() == Some(&name));
-    crate::commands::options::target::keys(&report)
+    keys(&report)
 }
 
 /// Prints the result of a change to a source.
@@ -290,7 +290,7 @@ pub(crate) async fn run(arguments: &Source, context: &Context) -> Result<Exit> {
 async fn remove(name: &str, is_confirmed: bool, context: &Context) -> Result<Exit> {
     let client = context.client().await?;
     let report = status(&client, None).await?;
-    let keys = crate::commands::options::target::keys(&report)?;
+    let keys = keys(&report)?;
     let declaring = keys
         .iter()
         .filter(|key| declared::declares_source(&key.kind));

@@ -22,7 +22,7 @@ use serde::Deserialize;
 use super::history;
 use super::source::widest_status;
 use crate::commands::manifests::local::resolve_revision;
-use crate::commands::options::target::{keys, scope};
+use crate::commands::options::lists::{keys, scope};
 use crate::context::Context;
 use crate::exit::{Exit, Failure};
 use crate::output::{eprint_line, sanitize};

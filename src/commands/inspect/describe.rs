@@ -19,8 +19,9 @@ use super::{describe_agent, describe_task, why, workload_record};
 use crate::commands::gitops::drift;
 use crate::commands::options::agent::find_agent;
 use crate::commands::options::kind::find_kind;
+use crate::commands::options::lists::{TaskFilter, scope, status_named};
 use crate::commands::options::stale::Freshness;
-use crate::commands::options::target::{Target, keys, newest_task, scope, status, tasks};
+use crate::commands::options::target::{Target, newest_task};
 use crate::context::Context;
 use crate::exit::{Exit, Failure};
 use crate::output::{Palette, Tint, print, sanitize, to_yaml};
@@ -62,7 +63,7 @@ pub(crate) async fn run(arguments: &Describe, context: &Context) -> Result<Exit>
     let mut failure: anyhow::Error = match subject.parse::<Target>() {
         Ok(target) => {
             let limit = context.namespace_filter()?;
-            let keys = keys(&status(&client, limit.as_ref()).await?)?;
+            let keys = target.candidates(&client, limit.as_ref()).await?;
             match target.select(keys.iter().cloned())? {
                 Some(key) => return describe_object(key, client, context).await,
                 None => target.not_found(limit.as_ref(), &keys).into(),
@@ -96,13 +97,12 @@ pub(crate) async fn run(arguments: &Describe, context: &Context) -> Result<Exit>
 
 async fn describe_object(key: ObjectKey, client: Client, context: &Context) -> Result<Exit> {
     let namespace = Some(&key.namespace);
-    let report = status(&client, namespace).await?;
+    let report = status_named(&client, namespace, &key.name).await?;
     let row = report
         .objects
         .into_iter()
         .find(|object| object.kind == key.kind && object.name == key.name);
-    let mut own_tasks = tasks(&client, namespace).await?;
-    own_tasks.items.retain(|task| task.workload == key);
+    let own_tasks = TaskFilter::of_object(&key).fetch(&client).await?;
     let all_drift: DriftReport = client.get_as("/v1/drift", &scope(namespace)).await?;
     let mut event_list: EventList = client.get_as("/v1/events", &events_query(&key)).await?;
     if row.as_ref().is_some_and(|it| it.autoscale.is_some()) {

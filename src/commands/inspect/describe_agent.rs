@@ -2,23 +2,24 @@
 
 use anyhow::Result;
 use kelson_api_client::Client;
-use kelson_model::report::TaskList;
 use kelson_model::view::{AgentView, List, VolumeView};
 use serde_json::json;
 
 use super::{events, tasks};
 use crate::commands::cluster::agents::list::{devices, reserved, state_of};
+use crate::commands::options::lists::TaskFilter;
 use crate::commands::workloads::volumes;
 use crate::context::Context;
 use crate::exit::Exit;
 use crate::output::{Palette, details, print, sanitize, section};
 
 pub(super) async fn run(agent: &AgentView, client: &Client, context: &Context) -> Result<Exit> {
-    let mut tasks: TaskList = client.get_as("/v1/tasks", &[]).await?;
-    tasks.items.retain(|it| it.agent == agent.id);
-    let mut volumes: List<VolumeView> = client.get_as("/v1/volumes", &[]).await?;
+    let tasks = TaskFilter::live_on(&agent.id).fetch(client).await?;
+    let (on_agent, mentions) = ([("agent", &*agent.id)], [("q", &*agent.id)]);
+    let mut volumes: List<VolumeView> = client.get_filtered("/v1/volumes", &[], &on_agent).await?;
     volumes.items.retain(|it| it.agent == agent.id);
-    let events = events::mentioning(client.get_as("/v1/events", &[]).await?, &[&agent.id]);
+    let list = client.get_filtered("/v1/events", &[], &mentions).await?;
+    let events = events::mentioning(list, &[&agent.id]);
     let palette = context.palette();
     let answer =
         json!({"agent": agent, "tasks": tasks.items, "volumes": volumes.items, "events": events});

@@ -1,24 +1,35 @@
 //! `kelson describe` for a task.
 
 use anyhow::Result;
-use kelson_api_client::Client;
+use kelson_api_client::{Client, object_query};
+use kelson_model::code::Code;
 use kelson_model::report::TaskRow;
 use serde_json::json;
 
 use super::events::{self, EventList};
 use super::tasks::{check_label, state_label, table, task_message};
 use crate::commands::options::agent::agent_label;
-use crate::commands::options::target::{scope, tasks};
+use crate::commands::options::lists::{TaskFilter, scope};
 use crate::context::Context;
 use crate::exit::Exit;
 use crate::output::{Palette, details, print, section};
 
 pub(super) async fn run(task: &TaskRow, client: &Client, context: &Context) -> Result<Exit> {
     let namespace = Some(&task.workload.namespace);
-    let mut slot = tasks(client, namespace).await?;
-    slot.items
-        .retain(|it| it.workload == task.workload && it.name == task.name && it.id != task.id);
-    let mut list: EventList = client.get_as("/v1/events", &scope(namespace)).await?;
+    let filter = TaskFilter {
+        slot: Some(&task.name),
+        ..TaskFilter::of_object(&task.workload)
+    };
+    let mut slot = filter.fetch(client).await?;
+    slot.items.retain(|it| it.id != task.id);
+    let query = object_query(&task.workload);
+    let mut list: EventList = match client.get_as("/v1/events", &query).await {
+        // The events of a deleted object remain in its namespace.
+        Err(error) if error.code == Some(Code::NoSuchObject.into()) => {
+            client.get_as("/v1/events", &scope(namespace)).await?
+        }
+        outcome => outcome?,
+    };
     list.items
         .retain(|it| it.object.as_ref() == Some(&task.workload));
     let events = events::mentioning(list, &[&task.id, &task.name]);

@@ -11,8 +11,9 @@ use kelson_model::template::Protocol;
 use kelson_model::view::List;
 
 use crate::commands::options::agent::{AgentNames, agent_names};
+use crate::commands::options::lists::scope;
 use crate::commands::options::stale::Freshness;
-use crate::commands::options::target::{Target, scope};
+use crate::commands::options::target::Target;
 use crate::context::Context;
 use crate::exit::Exit;
 use crate::output::{Cell, Palette, Table, Tint, eprint_line, print, sanitize};

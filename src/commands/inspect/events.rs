@@ -11,8 +11,9 @@ use kelson_model::view::{EventView, List};
 use serde_json::Value;
 
 use super::log_selection::parse_since;
+use crate::commands::options::lists::scope;
 use crate::commands::options::stale::Freshness;
-use crate::commands::options::target::{Target, scope};
+use crate::commands::options::target::Target;
 use crate::connect::OutageRetry;
 use crate::context::Context;
 use crate::exit::Exit;

@@ -11,9 +11,10 @@ use kelson_reconciler_core::manifest::Kinds;
 use super::tasks::{self, Tasks};
 use crate::commands::cluster::agents;
 use crate::commands::options::kind::find_kind;
+use crate::commands::options::lists::{keys, scope, status, status_named};
 use crate::commands::options::selector::SelectorFlags;
 use crate::commands::options::stale::Freshness;
-use crate::commands::options::target::{Target, keys, scope, status};
+use crate::commands::options::target::Target;
 use crate::commands::options::watch::WatchFlag;
 use crate::context::Context;
 use crate::exit::{Exit, Failure};
@@ -53,7 +54,13 @@ pub(crate) async fn run(arguments: &Get, context: &Context) -> Result<Exit> {
         return list(None, arguments, &client, context).await;
     };
     let limit = context.namespace_filter()?;
-    let keys = keys(&status(&client, limit.as_ref()).await?)?;
+    let keys = match arguments.name {
+        None => target.candidates(&client, limit.as_ref()).await?,
+        Some(ref name) => match keys(&status_named(&client, limit.as_ref(), name).await?)? {
+            named if named.is_empty() => keys(&status(&client, limit.as_ref()).await?)?,
+            named => named,
+        },
+    };
     if arguments.name.is_none()
         && let Some(key) = target.select(keys.iter().cloned())?
     {

@@ -11,7 +11,8 @@ use kelson_model::quantity::Millis;
 use kelson_model::report::TaskRow;
 use kelson_model::time::WallTime;
 
-use crate::commands::options::target::{Target, in_launch_order, newest_task, tasks};
+use crate::commands::options::lists::TaskFilter;
+use crate::commands::options::target::{Target, in_launch_order, newest_task};
 use crate::context::Context;
 use crate::exit::{Exit, Failure};
 use crate::output::now;
@@ -41,13 +42,15 @@ pub(super) async fn previous_tasks(
         let target: Target = what.parse().map_err(Failure::usage)?;
         (target.find_workload(client, context).await?, None)
     };
+    let filter = TaskFilter {
+        slot: slot.as_deref(),
+        ..TaskFilter::of_object(&key)
+    };
     let successor = what.parse::<TaskId>().ok();
-    let mut rows = in_launch_order(tasks(client, Some(&key.namespace)).await?.items);
+    let mut rows = in_launch_order(filter.fetch(client).await?.items);
     rows.retain(|row| {
         let (id, is_restarted) = (row.id.parse::<TaskId>().ok(), row.last_restart.is_some());
-        row.workload == key
-            && (row.state.is_terminal() || is_restarted)
-            && slot.as_ref().is_none_or(|slot| *slot == row.name)
+        (row.state.is_terminal() || is_restarted)
             && (successor.is_none() || id < successor || is_restarted && id == successor)
     });
     let last: BTreeMap<String, TaskRow> = rows

@@ -22,9 +22,8 @@ use serde_json::json;
 use super::access_log::{AccessFilter, AccessLogReader};
 use super::log_selection::{parse_since, previous_tasks};
 use super::tasks::{describe_exit, state_label};
-use crate::commands::options::target::{
-    Target, in_launch_order, keys, newest_task, status, task, tasks,
-};
+use crate::commands::options::lists::{TaskFilter, keys, status_named};
+use crate::commands::options::target::{Target, in_launch_order, newest_task, task};
 use crate::connect::OutageRetry;
 use crate::context::Context;
 use crate::exit::{Exit, Failure, find_failure};
@@ -249,7 +248,7 @@ async fn follow_object(
             }
         }
         if reads.is_empty() {
-            let existing = keys(&status(client, Some(&key.namespace)).await?)?;
+            let existing = keys(&status_named(client, Some(&key.namespace), &key.name).await?)?;
             if !existing.contains(key) {
                 eprint_line(&format!("{key} is gone"));
                 return Ok(());
@@ -269,8 +268,8 @@ fn new_tasks(batch: WatchBatch, key: &ObjectKey, followed: &mut BTreeSet<String>
 
 /// An object's live tasks or, if all have exited, the last one, whose logs explain why.
 async fn object_tasks(client: &Client, key: &ObjectKey) -> Result<Vec<TaskRow>> {
-    let list = tasks(client, Some(&key.namespace)).await?;
-    let own = list.items.into_iter().filter(|task| task.workload == *key);
+    let list = TaskFilter::of_object(key).fetch(client).await?;
+    let own = list.items.into_iter();
     let (ended, live): (Vec<TaskRow>, Vec<TaskRow>) =
         own.partition(|task| task.state.is_terminal());
     if live.is_empty() {

@@ -13,9 +13,10 @@ use kelson_model::view::WhyReport;
 
 use super::rollup::{self, GroupBy};
 use crate::commands::cluster::members;
+use crate::commands::options::lists::{keys, scope, status, status_named};
 use crate::commands::options::selector::SelectorFlags;
 use crate::commands::options::stale::{Freshness, STALE_NOTICE};
-use crate::commands::options::target::{Target, keys, scope, status};
+use crate::commands::options::target::Target;
 use crate::commands::options::watch::WatchFlag;
 use crate::context::Context;
 use crate::exit::Exit;
@@ -62,9 +63,11 @@ pub(crate) async fn run(arguments: &Status, context: &Context) -> Result<Exit> {
     let limit = context.namespace_filter()?;
     let palette = context.palette();
     let fetch = async || {
-        let mut report = status(&client, limit.as_ref()).await?;
+        let mut report = match arguments.objects.as_slice() {
+            [target] => status_named(&client, limit.as_ref(), &target.name).await?,
+            _ => status(&client, limit.as_ref()).await?,
+        };
         if !arguments.objects.is_empty() {
-            let keys = keys(&report)?;
             report.objects.retain(|object| {
                 arguments
                     .objects
@@ -74,6 +77,7 @@ pub(crate) async fn run(arguments: &Status, context: &Context) -> Result<Exit> {
             for target in &arguments.objects {
                 let is_match = |object: &ObjectStatus| target.matches(&object.kind, &object.name);
                 if !report.objects.iter().any(is_match) {
+                    let keys = keys(&status(&client, limit.as_ref()).await?)?;
                     return Err(target.not_found(limit.as_ref(), &keys).into());
                 }
             }

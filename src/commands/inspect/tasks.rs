@@ -2,14 +2,16 @@
 
 use anyhow::Result;
 use clap::Args;
+use kelson_api_client::Client;
 use kelson_model::code::Code;
 use kelson_model::report::{ExitRow, TaskList, TaskRow};
 use kelson_model::task::{CheckState, TaskState};
 
 use crate::commands::options::agent::find_agent;
+use crate::commands::options::lists::TaskFilter;
 use crate::commands::options::selector::SelectorFlags;
 use crate::commands::options::stale::Freshness;
-use crate::commands::options::target::{Target, tasks};
+use crate::commands::options::target::{Target, in_launch_order};
 use crate::commands::options::watch::WatchFlag;
 use crate::context::Context;
 use crate::exit::Exit;
@@ -62,28 +64,42 @@ pub(crate) async fn run(arguments: &Tasks, context: &Context) -> Result<Exit> {
         },
     };
     let palette = context.palette();
-    let all = tasks(&client, limit.as_ref()).await?;
+    let filter = TaskFilter {
+        namespace: limit.as_ref(),
+        agent: agent.as_deref(),
+        is_live: arguments.live,
+        ..TaskFilter::default()
+    };
     for target in &arguments.objects {
-        // A deleted object may still have tasks.
-        let is_match = |task: &TaskRow| target.matches(&task.workload.kind, &task.workload.name);
-        if !all.items.iter().any(is_match) {
-            target.ensure_exists(&client, limit.as_ref()).await?;
+        if let Err(error) = target.ensure_exists(&client, limit.as_ref()).await {
+            // A deleted object may still have tasks.
+            let everywhere = TaskFilter {
+                namespace: limit.as_ref(),
+                ..TaskFilter::default()
+            };
+            if tasks_of(&client, everywhere, target)
+                .await?
+                .items
+                .is_empty()
+            {
+                return Err(error);
+            }
         }
     }
     let fetch = async || {
-        let mut list = tasks(&client, limit.as_ref()).await?;
-        list.items.retain(|task| {
-            let is_named = arguments.objects.is_empty()
-                || arguments
-                    .objects
-                    .iter()
-                    .any(|target| target.matches(&task.workload.kind, &task.workload.name));
-            is_named && !(arguments.live && task.state.is_terminal())
-        });
-        if let Some(agent) = &agent {
-            list.items
-                .retain(|it| it.agent == *agent || it.agent_name.as_ref() == Some(agent));
-        }
+        let mut list = match arguments.objects.split_first() {
+            None => filter.fetch(&client).await?,
+            Some((first, others)) => {
+                let mut list = tasks_of(&client, filter, first).await?;
+                for target in others {
+                    let more = tasks_of(&client, filter, target).await?;
+                    list.items.extend(more.items);
+                }
+                list.items = in_launch_order(list.items);
+                list.items.dedup_by(|one, other| one.id == other.id);
+                list
+            }
+        };
         if let Some(selected) = arguments.selecting.objects(&client, limit.as_ref()).await? {
             list.items.retain(|task| selected.contains(&task.workload));
         }
@@ -106,6 +122,17 @@ pub(crate) async fn run(arguments: &Tasks, context: &Context) -> Result<Exit> {
         }
     }
     Ok(Exit::Success)
+}
+
+async fn tasks_of(client: &Client, filter: TaskFilter<'_>, target: &Target) -> Result<TaskList> {
+    let filter = TaskFilter {
+        name: Some(&target.name),
+        ..filter
+    };
+    let mut list = filter.fetch(client).await?;
+    list.items
+        .retain(|it| target.matches(&it.workload.kind, &it.workload.name));
+    Ok(list)
 }
 
 /// Renders the tasks as a table, live ones first.

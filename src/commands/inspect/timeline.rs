@@ -10,8 +10,9 @@ use kelson_telemetry::report::{Curve, MetricsHistory, MissingNode};
 use kelson_telemetry::timeline::{self, Category, Entry};
 
 use super::log_selection::parse_since;
+use crate::commands::options::lists::scope;
 use crate::commands::options::stale::Freshness;
-use crate::commands::options::target::{Target, scope};
+use crate::commands::options::target::Target;
 use crate::context::Context;
 use crate::exit::Exit;
 use crate::output::{Cell, Palette, Table, Tint, eprint_line, print, sanitize};

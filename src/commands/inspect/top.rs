@@ -13,8 +13,9 @@ use kelson_model::view::List;
 
 use super::recommend::{self, RecommendFlags};
 use crate::commands::options::agent::{AgentNames, agent_names};
+use crate::commands::options::lists::scope;
 use crate::commands::options::selector::SelectorFlags;
-use crate::commands::options::target::{Target, scope};
+use crate::commands::options::target::Target;
 use crate::context::Context;
 use crate::exit::Exit;
 use crate::output::{Cell, Palette, Table, eprint_line, print, sanitize};

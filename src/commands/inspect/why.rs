@@ -12,9 +12,7 @@ use kelson_model::view::WhyReport;
 
 use super::tasks::{state_label, task_message};
 use crate::commands::options::stale::Freshness;
-use crate::commands::options::target::{
-    Target, is_task, keys, newest_task, status, workload_of_slot,
-};
+use crate::commands::options::target::{Target, is_task, newest_task, workload_of_slot};
 use crate::context::Context;
 use crate::exit::{Exit, exit_for_error};
 use crate::output::{Palette, Tint, print, sanitize};
@@ -103,7 +101,7 @@ async fn explain_connection(from: &ObjectKey, to: &str, client: &Client) -> Resu
 
 async fn explain_object(target: &Target, client: &Client, context: &Context) -> Result<WhyReport> {
     let limit = context.namespace_filter()?;
-    let keys = keys(&status(client, limit.as_ref()).await?)?;
+    let keys = target.candidates(client, limit.as_ref()).await?;
     let missing = || target.not_found(limit.as_ref(), &keys);
     let found = target.select(keys.iter().cloned())?;
     let answer: WhyReport = match found {

@@ -13,7 +13,9 @@ use crate::output::{Output, sanitize};
 /// The agent with this ID or unique name. A node often has the name of the one that it replaces, so
 /// agents that are gone count only if no other matches.
 pub(crate) async fn find_agent(client: &Client, name: &str) -> Result<AgentView, Failure> {
-    let list: List<AgentView> = client.get_as("/v1/agents", &[]).await?;
+    let list: List<AgentView> = client
+        .get_filtered("/v1/agents", &[], &[("agent", name)])
+        .await?;
     let (gone, current): (Vec<_>, Vec<_>) = list
         .items
         .into_iter()

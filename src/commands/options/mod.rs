@@ -2,6 +2,7 @@
 
 pub(crate) mod agent;
 pub(crate) mod kind;
+pub(crate) mod lists;
 pub(crate) mod selector;
 pub(crate) mod stale;
 pub(crate) mod target;

@@ -8,7 +8,7 @@ use kelson_api_client::Client;
 use kelson_model::object::{Namespace, ObjectKey};
 use kelson_model::selector::Selector;
 
-use super::target::{keys, status};
+use super::lists::{keys, status};
 
 /// Label selectors, all of which must match.
 #[derive(Debug, Clone, Args)]

@@ -10,11 +10,12 @@ use kelson_model::code::Code;
 use kelson_model::declared::RESERVED_KINDS;
 use kelson_model::id::TaskId;
 use kelson_model::object::{Namespace, ObjectKey, is_valid_name};
-use kelson_model::report::{StatusReport, TaskList, TaskRow};
+use kelson_model::report::TaskRow;
 use kelson_model::route::ROUTE;
 use kelson_model::volume::VOLUME;
 use kelson_reconciler_core::manifest::nearest;
 
+use super::lists::{TaskFilter, keys, status, status_named};
 use crate::context::Context;
 use crate::exit::{Exit, Failure};
 
@@ -155,8 +156,7 @@ impl Target {
         prefers_workload: bool,
     ) -> Result<ObjectKey> {
         let limit = context.namespace_filter()?;
-        let report = status(client, limit.as_ref()).await?;
-        let keys = keys(&report)?;
+        let keys = self.candidates(client, limit.as_ref()).await?;
         let workloads = keys.iter().filter(|it| {
             !RESERVED_KINDS.contains(&&*it.kind)
                 && ![ROUTE, VOLUME, BACKUP_STORE].contains(&&*it.kind)
@@ -179,11 +179,27 @@ impl Target {
         client: &Client,
         limit: Option<&Namespace>,
     ) -> Result<()> {
-        let keys = keys(&status(client, limit).await?)?;
+        let keys = self.candidates(client, limit).await?;
         if keys.iter().any(|key| self.matches(&key.kind, &key.name)) {
             return Ok(());
         }
         Err(self.not_found(limit, &keys).into())
+    }
+
+    /// The objects of this name if one matches. Otherwise all, from which an error suggests one.
+    ///
+    /// # Errors
+    /// The kernel is unreachable or rejects the request.
+    pub(crate) async fn candidates(
+        &self,
+        client: &Client,
+        limit: Option<&Namespace>,
+    ) -> Result<Vec<ObjectKey>> {
+        let named = keys(&status_named(client, limit, &self.name).await?)?;
+        match named.iter().any(|key| self.matches(&key.kind, &key.name)) {
+            true => Ok(named),
+            false => keys(&status(client, limit).await?),
+        }
     }
 
     /// The not-found error, with suggestions from `keys`.
@@ -227,53 +243,6 @@ impl std::fmt::Display for Target {
     }
 }
 
-/// The status report, of one namespace or of all.
-///
-/// # Errors
-/// The kernel is unreachable or rejects the request.
-pub(crate) async fn status(
-    client: &Client,
-    limit: Option<&Namespace>,
-) -> Result<StatusReport, Failure> {
-    Ok(client.get_as("/v1/status", &scope(limit)).await?)
-}
-
-/// The task list, including terminated tasks, of one namespace or of all.
-///
-/// # Errors
-/// The kernel is unreachable or rejects the request.
-pub(crate) async fn tasks(client: &Client, limit: Option<&Namespace>) -> Result<TaskList, Failure> {
-    let mut query = scope(limit);
-    query.push(("all", "true"));
-    Ok(client.get_as("/v1/tasks", &query).await?)
-}
-
-/// The query that limits a response to a namespace.
-pub(crate) fn scope(limit: Option<&Namespace>) -> Vec<(&'static str, &str)> {
-    limit
-        .map(|namespace| ("namespace", namespace.as_str()))
-        .into_iter()
-        .collect()
-}
-
-/// The keys of a report's objects.
-///
-/// # Errors
-/// One has an invalid namespace.
-pub(crate) fn keys(report: &StatusReport) -> Result<Vec<ObjectKey>> {
-    report
-        .objects
-        .iter()
-        .map(|object| {
-            Ok(ObjectKey::new(
-                &object.kind,
-                object.namespace.parse()?,
-                &object.name,
-            ))
-        })
-        .collect()
-}
-
 /// Finds a task by ID (`tsk_1`, in any namespace unless `-n` names one) or by name (`web.2`: the
 /// live task, or else the newest).
 ///
@@ -296,13 +265,36 @@ pub(crate) async fn newest_task(
     select_newest(tasks_for(client, context, text).await?, text)
 }
 
+/// The tasks that `text` may refer to.
 async fn tasks_for(client: &Client, context: &Context, text: &str) -> Result<Vec<TaskRow>> {
-    let limit = if text.starts_with("tsk_") {
-        context.explicit_namespace_filter()?
-    } else {
-        context.namespace_filter()?
+    if text.starts_with("tsk_") {
+        return task_by_id(client, context.explicit_namespace_filter()?.as_ref(), text).await;
+    }
+    let limit = context.namespace_filter()?;
+    let filter = TaskFilter {
+        namespace: limit.as_ref(),
+        name: Some(text.split_once('.').map_or(text, |it| it.0)),
+        slot: Some(text),
+        ..TaskFilter::default()
     };
-    Ok(tasks(client, limit.as_ref()).await?.items)
+    Ok(filter.fetch(client).await?.items)
+}
+
+async fn task_by_id(client: &Client, limit: Option<&Namespace>, id: &str) -> Result<Vec<TaskRow>> {
+    match client.get_as::<TaskRow>("/v1/task", &[("task", id)]).await {
+        Ok(row) if limit.is_none_or(|it| row.workload.namespace == *it) => Ok(vec![row]),
+        Ok(_) => Ok(Vec::new()),
+        Err(error) if error.code == Some(Code::NoSuchTask.into()) => Ok(Vec::new()),
+        // A user of one namespace is denied for a task that does not exist. The list tells which.
+        Err(error) if error.is_unsupported() || error.code == Some(Code::Denied.into()) => {
+            let filter = TaskFilter {
+                namespace: limit,
+                ..TaskFilter::default()
+            };
+            Ok(filter.fetch(client).await?.items)
+        }
+        Err(error) => Err(Failure::from(error).into()),
+    }
 }
 
 fn select_newest(rows: Vec<TaskRow>, text: &str) -> Result<(TaskRow, Vec<TaskRow>)> {

@@ -11,7 +11,7 @@ use kelson_model::task::TaskState;
 use tokio::time::{Instant, sleep};
 
 use crate::commands::inspect::wait::until_revision;
-use crate::commands::options::target::{scope, status};
+use crate::commands::options::lists::{scope, status};
 use crate::context::Context;
 use crate::exit::{Exit, Failure};
 use crate::output::{eprint_line, sanitize};
@@ -58,9 +58,8 @@ async fn report(goal: &Goal<'_>, client: &Client) -> Failure {
         sleep(POLL_INTERVAL).await;
         for namespace in &namespaces {
             // The wait itself reports a lost connection.
-            let tasks = client
-                .get_as::<TaskList>("/v1/tasks", &scope(Some(namespace)))
-                .await;
+            let (query, starting) = (scope(Some(namespace)), [("state", "staging,starting")]);
+            let tasks = client.list::<TaskList>(&query, &starting).await;
             for task in tasks.into_iter().flat_map(|it| it.items) {
                 let is_starting = matches!(task.state, TaskState::Staging | TaskState::Starting);
                 let is_ours = is_starting && goal.objects.contains(&task.workload);

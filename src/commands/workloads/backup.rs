@@ -15,7 +15,8 @@ use kelson_node_lifecycle::renewal::now as wall;
 use serde_json::json;
 use tokio::time::{Instant, sleep};
 
-use crate::commands::options::target::{Target, scope};
+use crate::commands::options::lists::scope;
+use crate::commands::options::target::Target;
 use crate::context::Context;
 use crate::exit::{Exit, Failure};
 use crate::output::{Cell, Palette, Progress, Table, Tint, age, eprint_line, now, print, sanitize};

@@ -13,7 +13,8 @@ use serde_json::json;
 
 use super::backup::method_label;
 use super::transfers::{agent_id, follow, show, submit, transfers};
-use crate::commands::options::target::{Target, scope, status};
+use crate::commands::options::lists::{scope, source_statuses};
+use crate::commands::options::target::Target;
 use crate::context::Context;
 use crate::exit::{Exit, Failure};
 use crate::output::{Progress, age, eprint_line, now, print, sanitize};
@@ -146,7 +147,7 @@ impl Restore {
         let (mut seen, mut previews, mut results) = (BTreeSet::new(), Vec::new(), Vec::new());
         let (mut has_failed, mut waiting_since) = (false, None);
         loop {
-            let sources = status(client, limit).await?.sources;
+            let sources = source_statuses(client, limit).await?;
             let has_more = sources
                 .iter()
                 .any(|it| it.applied.is_none() || it.kept.iter().any(|it| it.reason.is_waiting()));

@@ -14,7 +14,8 @@ use kelson_model::volume::VolumeState;
 use kelson_model::volume_transfer::{ChangeVolumes, MoveVolume, TransferPhase, TransferView};
 
 use crate::commands::options::agent::find_agent;
-use crate::commands::options::target::{Target, scope};
+use crate::commands::options::lists::scope;
+use crate::commands::options::target::Target;
 use crate::context::Context;
 use crate::exit::{Exit, Failure};
 use crate::output::{Cell, Palette, Progress, Table, Tint, age, eprint_line, now, print, sanitize};

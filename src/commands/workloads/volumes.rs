@@ -12,8 +12,8 @@ use kelson_model::volume::{VolumeRole, VolumeState};
 use kelson_node_lifecycle::renewal::now as wall;
 
 use super::{backup, transfers};
+use crate::commands::options::lists::{scope, status};
 use crate::commands::options::stale::Freshness;
-use crate::commands::options::target::{scope, status};
 use crate::context::Context;
 use crate::exit::{Exit, Failure};
 use crate::output::{Cell, Palette, Table, Tint, age, eprint_line, now, print, sanitize};

@@ -1,5 +1,7 @@
 //! Kinds, selectors, `describe`, `events --since` and `rollout status`.
 
+use kelson_api_client::Client;
+use kelson_model::report::{StatusReport, TaskList};
 use kelson_testkit::Cli;
 
 use super::support::{SLEEPER, check};
@@ -23,6 +25,23 @@ fn names(cli: &Cli, line: &str) -> String {
     names.join(" ")
 }
 
+/// The cluster has three objects with one task each.
+fn assert_pages_are_complete(address: &str) {
+    let runtime = tokio::runtime::Runtime::new().unwrap();
+    let client = Client::new(address.parse().unwrap()).unwrap();
+    for rows in 1..=4 {
+        let tasks: TaskList = runtime.block_on(client.pages(&[], rows)).unwrap();
+        let ids = Vec::from_iter(tasks.items.iter().map(|it| it.id.as_str()));
+        assert_eq!(ids, ["tsk_1", "tsk_2", "tsk_3"], "{rows}");
+        let status: StatusReport = runtime.block_on(client.pages(&[], rows)).unwrap();
+        let names = Vec::from_iter(status.objects.iter().map(|it| it.name.as_str()));
+        assert_eq!(names, ["logs", "daemon", "web"], "{rows}");
+    }
+    let unknown = [("colour", "red")];
+    let tasks: TaskList = runtime.block_on(client.list(&[], &unknown)).unwrap();
+    assert_eq!(tasks.items.len(), 3, "a rejected filter is dropped");
+}
+
 #[test]
 fn objects_tasks_and_agents_are_listed_selected_and_described() {
     let Cluster { repo, dev } = &Cluster::empty();
@@ -35,7 +54,8 @@ fn objects_tasks_and_agents_are_listed_selected_and_described() {
         .unwrap();
     dev.ok(&["wait", "--revision", "HEAD", "--timeout", "3m"])
         .unwrap();
-    let node = names(dev, "agents");
+    assert_pages_are_complete(dev.address());
+    let (node, logs) = (names(dev, "agents"), names(dev, "tasks logs"));
     for (line, expected) in [
         ("get services", "daemon web"),
         ("get Service -l team=shop", "web"),
@@ -43,6 +63,8 @@ fn objects_tasks_and_agents_are_listed_selected_and_described() {
         ("get policies", ""),
         ("get nodes", &node),
         ("get tasks -l team=data", "daemon.0"),
+        ("tasks web Service/web logs", &format!("{logs} web.0")),
+        ("status web", "web"),
         ("status -l team -l team!=data", "logs web"),
         ("top -l team=data", "daemon.0"),
         ("agents -l zone=mars", ""),

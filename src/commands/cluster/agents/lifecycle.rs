@@ -6,7 +6,7 @@ use kelson_api_client::Client;
 use kelson_model::agent::AgentState;
 use kelson_model::id::AgentId;
 use kelson_model::quantity::Millis;
-use kelson_model::report::{TaskList, TaskRow};
+use kelson_model::report::TaskRow;
 use kelson_model::request::{
     CordonAgent, DeclareGone, DrainAgent, Request, ResetLossLimit, ResumeAgent, SetLossLimit,
 };
@@ -14,6 +14,7 @@ use kelson_model::text::pluralize;
 use kelson_model::view::{AgentResult, AgentView, List};
 
 use crate::commands::options::agent::find_agent;
+use crate::commands::options::lists::TaskFilter;
 use crate::context::Context;
 use crate::exit::{Exit, Failure};
 use crate::output::{Progress, eprint_line, print, sanitize};
@@ -202,8 +203,7 @@ impl<'a> AgentAdmin<'a> {
     /// Resolves an agent, and returns it with its live tasks.
     async fn find(&self, name: &str) -> Result<(AgentId, Vec<TaskRow>)> {
         let agent = find_agent(&self.client, name).await?;
-        let mut tasks: TaskList = self.client.get_as("/v1/tasks", &[]).await?;
-        tasks.items.retain(|task| task.agent == agent.id);
+        let tasks = TaskFilter::live_on(&agent.id).fetch(&self.client).await?;
         Ok((agent.id.parse()?, tasks.items))
     }
 

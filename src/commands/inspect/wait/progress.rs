@@ -12,7 +12,7 @@ use kelson_reconciler::source::GitSource;
 use tokio::time::{Instant, sleep_until};
 
 use super::verdict::{WaitCondition, Wanted};
-use crate::commands::options::target::keys;
+use crate::commands::options::lists::keys;
 use crate::output::{eprint_line, sanitize};
 
 /// The minimum time between lines. It also delays the first, so a short wait prints nothing.

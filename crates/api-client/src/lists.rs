@@ -1,0 +1,129 @@
+//! Reads filtered and paged lists.
+//!
+//! *Guarantees:* a row that exists throughout a read is returned exactly once, because each page
+//! starts after the last key of the previous one. The index and the other fields are those of the
+//! first page. *Caveats:* an older member may ignore or reject a filter, so callers check the rows
+//! themselves too.
+
+use kelson_model::code::Code;
+use kelson_model::report::{StatusReport, TaskList};
+use serde::de::DeserializeOwned;
+
+use crate::api::Client;
+use crate::error::ClientError;
+
+/// Keeps a page of large rows below the size limit of a response.
+const PAGE_ROWS: usize = 5_000;
+
+type Query<'a> = [(&'a str, &'a str)];
+
+/// A response that can be read in pages.
+pub trait PagedList: DeserializeOwned {
+    /// The route.
+    const PATH: &'static str;
+
+    /// The number of rows.
+    fn row_count(&self) -> usize;
+
+    /// The `after` parameter that selects the rows that follow.
+    fn cursor(&self) -> Option<String>;
+
+    /// Appends the rows of the next page.
+    fn append(&mut self, next: Self);
+}
+
+impl PagedList for TaskList {
+    const PATH: &'static str = "/v1/tasks";
+
+    fn row_count(&self) -> usize {
+        self.items.len()
+    }
+
+    fn cursor(&self) -> Option<String> {
+        self.items.last().map(|it| it.id.clone())
+    }
+
+    fn append(&mut self, next: Self) {
+        self.items.extend(next.items);
+    }
+}
+
+impl PagedList for StatusReport {
+    const PATH: &'static str = "/v1/status";
+
+    fn row_count(&self) -> usize {
+        self.objects.len()
+    }
+
+    fn cursor(&self) -> Option<String> {
+        let last = self.objects.last()?;
+        Some(format!("{}/{}/{}", last.kind, last.namespace, last.name))
+    }
+
+    fn append(&mut self, next: Self) {
+        self.objects.extend(next.objects);
+    }
+}
+
+impl Client {
+    /// Sends a GET request with `query` and `filters`, or without the filters if the member
+    /// predates them.
+    ///
+    /// # Errors
+    /// As [`Client::get_as`].
+    pub async fn get_filtered<T: DeserializeOwned>(
+        &self,
+        path: &str,
+        query: &Query<'_>,
+        filters: &Query<'_>,
+    ) -> Result<T, ClientError> {
+        match self.get_as(path, &[query, filters].concat()).await {
+            Err(error) if error.is_unsupported() => self.get_as(path, query).await,
+            outcome => outcome,
+        }
+    }
+
+    /// Like [`Client::get_filtered`], for a list of any length.
+    ///
+    /// # Errors
+    /// As [`Client::get_as`].
+    pub async fn list<T: PagedList>(
+        &self,
+        query: &Query<'_>,
+        filters: &Query<'_>,
+    ) -> Result<T, ClientError> {
+        match self.pages(&[query, filters].concat(), PAGE_ROWS).await {
+            Err(error) if error.is_unsupported() => self.get_as(T::PATH, query).await,
+            outcome => outcome,
+        }
+    }
+
+    /// Reads a list in pages of `rows` rows.
+    ///
+    /// # Errors
+    /// As [`Client::get_as`].
+    pub async fn pages<T: PagedList>(
+        &self,
+        query: &Query<'_>,
+        rows: usize,
+    ) -> Result<T, ClientError> {
+        let limit = rows.to_string();
+        let query = [query, &[("limit", limit.as_str())]].concat();
+        let mut list: T = self.get_as(T::PATH, &query).await?;
+        let mut received = list.row_count();
+        while let Some(cursor) = list.cursor().filter(|_| received == rows) {
+            let query = [query.as_slice(), &[("after", cursor.as_str())]].concat();
+            let page: T = self.get_as(T::PATH, &query).await?;
+            received = page.row_count();
+            list.append(page);
+        }
+        Ok(list)
+    }
+}
+
+impl ClientError {
+    /// Whether the member does not know the route or a parameter.
+    pub fn is_unsupported(&self) -> bool {
+        self.code == Some(Code::UnreadableRequest.into())
+    }
+}
