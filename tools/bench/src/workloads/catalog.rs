@@ -32,6 +32,7 @@ const ALL: &[(&str, Benchmark)] = &[
     ("objects", super::objects::main),
     ("packing", super::packing::main),
     ("peers", super::peers::main),
+    ("queries", super::queries::main),
     ("quota", super::quota::main),
     ("reads", super::reads::main),
     ("reattach", super::reattach::main),

@@ -29,6 +29,7 @@ mod network;
 mod objects;
 mod packing;
 mod peers;
+mod queries;
 mod quota;
 mod reads;
 mod reattach;
