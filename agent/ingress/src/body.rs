@@ -10,7 +10,7 @@ use hyper::body::{Body, Bytes, Frame, Incoming, SizeHint};
 
 use crate::client::Exchange;
 use crate::connection::MAX_HEADER_BYTES;
-use crate::pool::Lease;
+use crate::pool::BackendBody;
 use crate::rejection::Rejection;
 
 type BoxError = Box<dyn std::error::Error + Send + Sync>;
@@ -163,17 +163,7 @@ impl Body for RequestBody {
 
 pub(crate) enum ResponseBody {
     Local(Option<Bytes>),
-    Proxied(Incoming, Option<Lease>),
-}
-
-impl Drop for ResponseBody {
-    fn drop(&mut self) {
-        if let Self::Proxied(_, lease) = self
-            && let Some(lease) = lease.take()
-        {
-            lease.release();
-        }
-    }
+    Proxied(BackendBody),
 }
 
 /// A response body on its way to the client. Its exchange ends with it.
@@ -194,7 +184,7 @@ impl Body for Outgoing {
         let Self(body, exchange) = self.get_mut();
         let polled = match body {
             ResponseBody::Local(text) => Poll::Ready(text.take().map(|it| Ok(Frame::data(it)))),
-            ResponseBody::Proxied(body, _) => {
+            ResponseBody::Proxied(body) => {
                 let polled = Pin::new(body).poll_frame(context);
                 exchange.set_waiting(polled.is_pending());
                 polled
@@ -216,7 +206,7 @@ impl Body for Outgoing {
     fn is_end_stream(&self) -> bool {
         match &self.0 {
             ResponseBody::Local(text) => text.is_none(),
-            ResponseBody::Proxied(body, _) => body.is_end_stream(),
+            ResponseBody::Proxied(body) => body.is_end_stream(),
         }
     }
 
@@ -225,7 +215,7 @@ impl Body for Outgoing {
             ResponseBody::Local(text) => {
                 SizeHint::with_exact(text.as_ref().map_or(0, |it| it.len() as u64))
             }
-            ResponseBody::Proxied(body, _) => body.size_hint(),
+            ResponseBody::Proxied(body) => body.size_hint(),
         }
     }
 }

@@ -16,6 +16,8 @@ pub struct Config {
     pub trusted_proxies: Vec<IpNet>,
     /// Load balancers whose connections start with a PROXY protocol header.
     pub proxy_protocol: Vec<IpNet>,
+    /// The number of threads that serve connections. With 0, the caller's runtime serves them.
+    pub workers: usize,
     /// Limits on clients.
     pub limits: Limits,
     /// What is recorded about requests.

@@ -8,8 +8,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
-use http::{Request, Response, Version};
-use hyper::body::Incoming;
+use http::{Request, Response, StatusCode, Version};
 use kelson_agent_catalog::InFlight;
 use kelson_trust::HttpStream;
 use tokio::time::{Instant, sleep, timeout};
@@ -21,7 +20,7 @@ use crate::body::{RequestBody, Upload};
 use crate::dispatch::Dispatch;
 use crate::ingress::Shared;
 use crate::interim::Interim;
-use crate::pool::Lease;
+use crate::pool::{BackendBody, Lease};
 use crate::rejection::Rejection;
 use crate::telemetry::Observation;
 
@@ -46,7 +45,7 @@ impl Forward<'_> {
         mut self,
         mut request: Request<RequestBody>,
         shared: &Shared,
-    ) -> Result<(Response<Incoming>, Lease, Arc<Backend>), Rejection> {
+    ) -> Result<(Response<BackendBody>, Arc<Backend>), Rejection> {
         let is_http2 = request.version() == Version::HTTP_2;
         let upload = request.body().upload();
         let is_repeatable = upload.is_none() && request.method().is_safe();
@@ -95,7 +94,11 @@ impl Forward<'_> {
                     Ok(response) => {
                         backend.record_success();
                         *self.in_flight = dispatch.finish();
-                        return Ok((response, lease, backend));
+                        let is_uploading = upload.is_some_and(|it| !it.is_finished.load(Relaxed));
+                        if is_uploading || response.status() == StatusCode::SWITCHING_PROTOCOLS {
+                            lease.detach();
+                        }
+                        return Ok((response.map(|it| BackendBody::new(it, lease)), backend));
                     }
                     Err(error) => error,
                 };

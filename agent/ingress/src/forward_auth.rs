@@ -225,13 +225,12 @@ impl Server {
         let sent = forward
             .send(request.map(|_| RequestBody::default()), shared)
             .await;
-        let (response, lease, _) = sent.map_err(|it| format!("{it:?}"))?;
+        let (response, _) = sent.map_err(|it| format!("{it:?}"))?;
         let (head, body) = response.into_parts();
         let body = Limited::new(body, MAX_BODY_BYTES)
             .collect()
             .await
             .map_err(|it| it.to_string())?;
-        lease.release();
         Ok(Response::from_parts(head, body.to_bytes()))
     }
 }

@@ -28,6 +28,7 @@ use crate::table::Table;
 use crate::tcp::{self, TcpListeners};
 use crate::telemetry::Recorder;
 use crate::updater::Updater;
+use crate::workers::Workers;
 
 /// The path at which load balancers check an ingress, for any host.
 pub const HEALTH_PATH: &str = "/.kelson/health";
@@ -210,7 +211,7 @@ impl Ingress {
     /// connections.
     ///
     /// # Errors
-    /// A listener cannot be used.
+    /// A listener cannot be used, or a thread cannot be started.
     pub async fn serve(
         &self,
         http: Option<TcpListener>,
@@ -218,6 +219,7 @@ impl Ingress {
         shutdown: impl Future<Output = ()>,
     ) -> io::Result<()> {
         let shared = &self.shared;
+        let workers = Arc::new(Workers::start(shared.config.workers)?);
         let (mut updating, mut accepting) = (JoinSet::new(), JoinSet::new());
         updating.spawn(
             Updater::new(
@@ -236,6 +238,7 @@ impl Ingress {
             accepting.spawn(tcp::listen(
                 socket.local_addr()?.ip(),
                 Arc::clone(shared),
+                Arc::clone(&workers),
                 draining.clone(),
             ));
         }
@@ -246,6 +249,7 @@ impl Ingress {
                 Arc::new(tokio::net::TcpListener::from_std(socket)?),
                 Mode::Http(tls),
                 Arc::clone(shared),
+                Arc::clone(&workers),
                 draining.clone(),
             ));
         }

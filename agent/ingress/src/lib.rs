@@ -1,12 +1,14 @@
 //! The reverse proxy that serves Routes.
 //!
 //! It reads the agent's catalog and never contacts the kernel. `updater.rs` compiles the catalog
-//! into `table.rs`. A request passes `listener.rs`, `connection.rs`, `request.rs`, `access.rs`,
-//! `translate.rs` and `forward.rs`, which picks a task (`balancer.rs`, `backend_health.rs`) and
-//! borrows a connection to it (`pool.rs`). TCP routes are in `tcp.rs`, and metrics and the access
-//! log in `telemetry/`. `dispatch.rs` counts and holds the requests of autoscaled services.
+//! into `table.rs`. `listener.rs` hands each connection to a thread (`workers.rs`). A request passes
+//! `connection.rs`, `request.rs`, `access.rs`, `translate.rs` and `forward.rs`, which picks a task
+//! (`balancer.rs`, `backend_health.rs`) and borrows a connection to it (`pool.rs`). TCP routes are
+//! in `tcp.rs`, and metrics and the access log in `telemetry/`. `dispatch.rs` counts and holds the
+//! requests of autoscaled services.
 
 mod access;
+mod backend_connection;
 mod backend_health;
 mod backend_stream;
 mod balancer;
@@ -40,6 +42,7 @@ mod tcp;
 mod telemetry;
 mod translate;
 mod updater;
+mod workers;
 
 pub use config::{Config, Limits, Telemetry};
 pub use dialer::BackendSockets;

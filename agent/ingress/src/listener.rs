@@ -17,6 +17,7 @@ use crate::client::{Activity, Client};
 use crate::client_stream::StreamState;
 use crate::ingress::Shared;
 use crate::proxy_protocol::{self, Header};
+use crate::workers::Workers;
 use crate::{connection, tcp};
 
 const ACCEPT_RETRY: Duration = Duration::from_millis(250);
@@ -33,6 +34,7 @@ pub(crate) async fn accept(
     listener: Arc<TcpListener>,
     mode: Mode,
     shared: Arc<Shared>,
+    workers: Arc<Workers>,
     draining: watch::Receiver<bool>,
 ) {
     while let Ok(permit) = Arc::clone(&shared.connections).acquire_owned().await {
@@ -46,7 +48,9 @@ pub(crate) async fn accept(
             }
         };
         let (mode, shared, draining) = (mode.clone(), Arc::clone(&shared), draining.clone());
-        tokio::spawn(async move {
+        // It leaves this event loop for the worker's.
+        let stream = stream.into_std();
+        workers.spawn(async move {
             if let Err(error) = serve(stream, peer, mode, shared, draining, permit).await {
                 debug!(%peer, %error, "an ingress connection failed");
             }
@@ -55,13 +59,14 @@ pub(crate) async fn accept(
 }
 
 async fn serve(
-    mut stream: TcpStream,
+    stream: io::Result<std::net::TcpStream>,
     peer: SocketAddr,
     mode: Mode,
     shared: Arc<Shared>,
     draining: watch::Receiver<bool>,
     permit: OwnedSemaphorePermit,
 ) -> io::Result<()> {
+    let mut stream = TcpStream::from_std(stream?)?;
     configure(&stream)?;
     let config = &shared.config;
     let header = match config

@@ -202,7 +202,7 @@ async fn serve(
         observation: Some(&mut exchange.observation),
         in_flight: &mut exchange.in_flight,
     };
-    let (mut response, lease, backend) = forward.send(request, &client.shared).await?;
+    let (mut response, backend) = forward.send(request, &client.shared).await?;
     if let Some(sticky) = &rule.sticky
         && session.is_none_or(|it| it.task != backend.task)
     {
@@ -229,7 +229,7 @@ async fn serve(
         headers::set_websocket(response.headers_mut());
         return Ok(response.map(|_| ResponseBody::Local(None)));
     }
-    Ok(response.map(|body| ResponseBody::Proxied(body, Some(lease))))
+    Ok(response.map(ResponseBody::Proxied))
 }
 
 /// Decrements `Max-Forwards`, or answers if it is zero (RFC 9110, section 7.6.2).

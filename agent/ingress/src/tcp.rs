@@ -28,6 +28,7 @@ use crate::listener::{self, Mode};
 use crate::proxy_protocol;
 use crate::rejection::Rejection;
 use crate::telemetry::{Meter, Observation};
+use crate::workers::Workers;
 
 const BIND_RETRY: Duration = Duration::from_secs(1);
 const BACKLOG: u32 = 4096;
@@ -62,10 +63,15 @@ impl TcpListeners {
 }
 
 /// Keeps a listener for each TCP route of the table, until it is dropped.
-pub(crate) async fn listen(ip: IpAddr, shared: Arc<Shared>, draining: watch::Receiver<bool>) {
+pub(crate) async fn listen(
+    ip: IpAddr,
+    shared: Arc<Shared>,
+    workers: Arc<Workers>,
+    draining: watch::Receiver<bool>,
+) {
     let (mut accepting, mut changes) = (BTreeMap::new(), shared.tcp.table_changed.subscribe());
     loop {
-        update(&mut accepting, ip, &shared, &draining);
+        update(&mut accepting, ip, &shared, &workers, &draining);
         let _is_due = timeout(BIND_RETRY, changes.changed()).await;
     }
 }
@@ -74,6 +80,7 @@ fn update(
     accepting: &mut BTreeMap<u16, JoinSet<()>>,
     ip: IpAddr,
     shared: &Arc<Shared>,
+    workers: &Arc<Workers>,
     draining: &watch::Receiver<bool>,
 ) {
     let (table, mut sockets) = (shared.table.load(), shared.tcp.lock());
@@ -97,6 +104,7 @@ fn update(
                     socket,
                     Mode::Tcp(port),
                     Arc::clone(shared),
+                    Arc::clone(workers),
                     draining.clone(),
                 ));
             }

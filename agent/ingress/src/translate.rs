@@ -5,7 +5,7 @@ use std::sync::Arc;
 use http::header::{CONNECTION, CONTENT_LENGTH, EXPECT, HOST, TE, TRANSFER_ENCODING, VIA};
 use http::uri::{Authority, PathAndQuery, Scheme};
 use http::{HeaderMap, HeaderValue, Method, Request, Response, Uri, Version};
-use hyper::body::{Body as _, Incoming};
+use hyper::body::Body;
 use kelson_model::route::{self, BackendProtocol};
 
 use crate::body::RequestBody;
@@ -136,7 +136,7 @@ impl Hop {
 
     pub(crate) fn translate_response(
         self,
-        response: &mut Response<Incoming>,
+        response: &mut Response<impl Body>,
     ) -> Result<(), Rejection> {
         *response.version_mut() = Version::HTTP_11;
         let is_coded = has_transfer_coding(response.headers()) && !response.body().is_end_stream();

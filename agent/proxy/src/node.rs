@@ -190,6 +190,7 @@ fn ingress(
         state_dir: Directory::of(data_dir).file("ingress"),
         trusted_proxies: networks(&settings.trusted_proxies)?,
         proxy_protocol: networks(&settings.proxy_protocol)?,
+        workers: std::thread::available_parallelism().map_or(1, usize::from),
         limits: Limits::default(),
         telemetry: Telemetry {
             data_dir: data_dir.to_owned(),

@@ -41,8 +41,8 @@ const DRAIN_TIMEOUT: Duration = Duration::from_secs(300);
 const STOP_TIMEOUT: Duration = Duration::from_secs(3);
 /// How long the deletion of a data directory may take after the control socket is gone.
 const DELETION_TICKS: u32 = 30;
-/// Each thread has its own heap, and only an ingress needs more.
-const THREADS_WITHOUT_INGRESS: usize = 4;
+/// Each thread has its own heap. The ingress has threads of its own.
+const MAX_THREADS: usize = 4;
 
 /// Runs a proxy until it is stopped or replaced.
 pub fn run(data_dir: &Path) -> ExitCode {
@@ -100,10 +100,8 @@ impl Proxy {
         let cold_start = (!predecessor.is_serving()).then(std::time::Instant::now);
         let is_strict = std::mem::take(&mut launch.is_strict);
         let listeners = Listeners::open(&directory, &launch.settings, is_strict, &mut predecessor)?;
-        let mut threads = std::thread::available_parallelism().map_or(1, usize::from);
-        if listeners.ingress.is_none() && listeners.ingress_tls.is_none() {
-            threads = threads.min(THREADS_WITHOUT_INGRESS);
-        }
+        let threads =
+            std::thread::available_parallelism().map_or(1, |it| it.get().min(MAX_THREADS));
         let mut builder = tokio::runtime::Builder::new_multi_thread();
         let runtime = builder.worker_threads(threads).enable_all().build()?;
         let context = runtime.enter();

@@ -91,3 +91,38 @@ async fn a_shutdown_closes_idle_connections_and_waits_for_requests() {
     assert_has(&response, "done");
     soon(proxy.served).await.unwrap();
 }
+
+#[tokio::test]
+async fn each_worker_reuses_its_own_backend_connection() {
+    let (listener, address) = listen().await;
+    let changes = [service("web", &[address]), to_web(json!({}))];
+    let proxy = Proxy::start(changes, |it| it.workers = 2);
+    let mut pairs = Vec::new();
+    for _ in 0..2 {
+        let (mut client, mut backend) = (proxy.send(GET).await, accept(&listener).await);
+        write(&mut backend, OK).await;
+        until(&mut client, "done").await;
+        pairs.push((client, backend));
+    }
+    for (client, backend) in &mut pairs {
+        write(client, GET).await;
+        until(backend, "\r\n\r\n").await;
+        write(backend, OK).await;
+        until(client, "done").await;
+    }
+}
+
+#[tokio::test]
+async fn an_idle_connection_that_the_backend_closed_is_closed_and_not_reused() {
+    let (listener, address) = listen().await;
+    let proxy = Proxy::to(&[address]);
+    let (mut client, mut backend) = (proxy.send(GET).await, accept(&listener).await);
+    write(&mut backend, OK).await;
+    until(&mut client, "done").await;
+    backend.shutdown().await.unwrap();
+    assert_eq!(until_closed(backend).await, "");
+    write(&mut client, GET).await;
+    write(&mut accept(&listener).await, OK).await;
+    until(&mut client, "done").await;
+    assert_eq!(proxy.retries(), 0);
+}

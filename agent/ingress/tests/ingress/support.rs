@@ -42,6 +42,7 @@ impl Proxy {
             state_dir: directory.path().to_owned(),
             trusted_proxies: Vec::new(),
             proxy_protocol: Vec::new(),
+            workers: 0,
             limits: Limits::default(),
             telemetry: Telemetry {
                 data_dir: directory.path().to_owned(),
