@@ -1,8 +1,10 @@
-//! Parses YAML files. Only this module, `builder.rs` and `agreement.rs` use a YAML library.
+//! Parses YAML files. Only this module, `single_pass.rs`, `builder.rs` and `agreement.rs` use a
+//! YAML library.
 //!
-//! *Flow*: the bytes are checked and decoded, parsed by saphyr-parser for positions, spelling and
-//! budgets, and parsed again by serde_yaml for values. The two results are then compared. After an
-//! unparsable document, both resume at the next `---`.
+//! *Flow*: the bytes are checked and decoded, and an ordinary file is parsed once, by serde_yaml.
+//! Any other is parsed by saphyr-parser for positions, spelling and budgets, and again by
+//! serde_yaml for values. The two results are then compared. After an unparsable document, both
+//! resume at the next `---`.
 //!
 //! *Guarantees*: time and memory are bounded by the limits below for any input. A document on which
 //! the parsers disagree is rejected.
@@ -22,6 +24,7 @@ use super::builder::{Builder, Document};
 use super::encoding::Utf16;
 use super::lines::Lines;
 use super::merge_keys;
+use super::single_pass;
 use super::spans::Spans;
 use super::syntax_errors;
 use super::tree::{Content, Node, Position, ScalarType, truncate};
@@ -109,6 +112,26 @@ pub(crate) fn read(text: &str) -> ParsedYaml {
         terminated = format!("{text}\n");
         &terminated
     };
+    let mut read = match single_pass::read(text) {
+        Some(documents) => ParsedYaml {
+            documents,
+            errors: Vec::new(),
+        },
+        None => read_with_both(text),
+    };
+    read.documents.retain(|document| !is_empty(document));
+    let mut walk = Vec::new();
+    for document in &mut read.documents {
+        find_ambiguous_scalars(document, &mut walk);
+        merge_keys::resolve(document, &mut walk);
+    }
+    read.errors.append(&mut walk);
+    read.errors.truncate(MAX_ERRORS);
+    read
+}
+
+/// Parses a text with both parsers, which locates its errors.
+pub(super) fn read_with_both(text: &str) -> ParsedYaml {
     let lines = Lines::new(text);
     let mut read = ParsedYaml::default();
     let mut first = 1;
@@ -141,14 +164,6 @@ pub(crate) fn read(text: &str) -> ParsedYaml {
             None => break,
         }
     }
-    read.documents.retain(|document| !is_empty(document));
-    let mut walk = Vec::new();
-    for document in &mut read.documents {
-        find_ambiguous_scalars(document, &mut walk);
-        merge_keys::resolve(document, &mut walk);
-    }
-    read.errors.append(&mut walk);
-    read.errors.truncate(MAX_ERRORS);
     read
 }
 
@@ -206,7 +221,7 @@ pub fn read_document(text: &str) -> Result<(serde_json::Value, Spans), (Position
     }
 }
 
-fn is_empty(document: &Node) -> bool {
+pub(super) fn is_empty(document: &Node) -> bool {
     matches!(&document.content, Content::Scalar(scalar) if scalar.is_plain && scalar.text.is_empty())
 }
 
