@@ -18,6 +18,7 @@ use tokio::sync::watch;
 
 use crate::handle::cluster_clock::ClusterClock;
 use crate::handle::config::KernelConfig;
+use crate::handle::group_commit::GroupCommit;
 use crate::handle::load_reports::LoadReports;
 use crate::handle::local_config::LocalConfig;
 use crate::handle::proposals::SubmitError;
@@ -105,6 +106,7 @@ pub(crate) struct Inner {
     memory: Mutex<RoundMemory>,
     sessions: Sessions,
     status_batcher: StatusBatcher,
+    group_commit: GroupCommit,
     load_reports: LoadReports,
     /// Agent liveness, tracked only on the leader.
     liveness: Mutex<Option<LivenessTable>>,
@@ -181,6 +183,7 @@ impl Kernel {
             memory: Mutex::default(),
             sessions: Sessions::default(),
             status_batcher: StatusBatcher::default(),
+            group_commit: GroupCommit::default(),
             load_reports: LoadReports::default(),
             liveness: Mutex::default(),
             blob_handoff: tokio::sync::Mutex::default(),
@@ -475,6 +478,10 @@ impl Kernel {
     /// The batcher for agent updates.
     pub(crate) fn status_batcher(&self) -> &StatusBatcher {
         &self.inner.status_batcher
+    }
+
+    pub(super) fn group_commit(&self) -> &GroupCommit {
+        &self.inner.group_commit
     }
 
     pub(crate) fn sessions(&self) -> &Sessions {

@@ -4,6 +4,7 @@
 pub(crate) mod agent_streams;
 pub(crate) mod cluster_clock;
 pub(crate) mod config;
+mod group_commit;
 pub(crate) mod kernel;
 pub(crate) mod leader_term;
 pub(crate) mod load_reports;

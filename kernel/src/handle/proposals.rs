@@ -23,7 +23,7 @@ use tokio::time::{Instant, sleep, timeout_at};
 
 use crate::handle::kernel::Kernel;
 use crate::metrics::Stopwatch;
-use crate::storage::codec;
+use crate::storage::codec::{self, group::GROUPS_SINCE};
 use kelson_kernel_raft::{Committed, MAX_PAYLOAD_BYTES, ProposeError};
 use kelson_kernel_runtime::faults::{Bug, has_bug};
 
@@ -99,7 +99,7 @@ impl Kernel {
             Err(refused) => return Ok(Reply::Refused(refused)),
         };
         let payload = codec::encode_entry(&entry, version)?;
-        let outcome = match self.member().propose_in_term(term, payload).await {
+        let outcome = match self.append(Some(term), payload.into()).await {
             Ok(committed) => codec::decode_reply(&committed.reply).map_err(Into::into),
             Err(error) => Err(error.into()),
         };
@@ -234,7 +234,11 @@ impl Kernel {
         payload: Bytes,
     ) -> Result<Committed, ProposeError> {
         if let Some(term) = leader_term {
-            return self.member().propose_in_term(term, payload).await;
+            let member = self.member();
+            return match self.state().cluster_version >= GROUPS_SINCE {
+                true => self.group_commit().propose(member, term, payload).await,
+                false => member.propose_in_term(term, payload).await,
+            };
         }
         self.member().check_payload(&payload)?;
         let (leader, address) = self.remote_leader().ok_or(ProposeError::NoLeaderInTime)?;

@@ -12,7 +12,7 @@ use tokio::sync::watch;
 
 use crate::metrics::{Metrics, Stopwatch};
 use crate::storage::checkpoints::Checkpoints;
-use crate::storage::codec;
+use crate::storage::codec::{self, group};
 use kelson_kernel_raft::{Encode, Position, StateMachine, StateMachineError};
 
 /// The state of one member. Readers get cheap clones.
@@ -62,6 +62,24 @@ impl KernelStateMachine {
         Arc::clone(&self.too_old_reason)
     }
 
+    /// Applies one command of the Raft entry at `log_index`, and returns its encoded reply.
+    ///
+    /// Indexes identify tokens, sessions and audit records, so each command gets its own. After a
+    /// group, the state's index is therefore ahead of the log's.
+    fn apply_entry(&mut self, log_index: u64, bytes: &[u8]) -> Result<Vec<u8>, String> {
+        let started = Stopwatch::start();
+        let DecodedEntry { entry, since } =
+            codec::decode_entry(bytes).map_err(|error| error.to_string())?;
+        let index = log_index.max(self.state.index.0 + 1);
+        self.checkpoints.observe(&self.state, index);
+        #[cfg(test)]
+        self.inject_divergence(&entry);
+        let reply = apply_versioned(&mut self.state, Index(index), &entry, since);
+        self.metrics.record_apply(entry.command.name(), started);
+        self.check_version()?;
+        codec::encode_reply(&reply, self.state.cluster_version).map_err(|error| error.to_string())
+    }
+
     /// Records that the binary is too old. The first reason wins.
     fn fail_too_old(&self, refusal: Refusal) -> String {
         self.too_old_reason.get_or_init(|| refusal).message.clone()
@@ -100,20 +118,11 @@ impl KernelStateMachine {
 
 impl StateMachine for KernelStateMachine {
     fn apply(&mut self, at: Position, payload: &[u8]) -> Result<Vec<u8>, StateMachineError> {
-        let refuse = |error: codec::CodecError| StateMachineError::Payload {
-            at,
-            reason: error.to_string(),
-        };
-        let started = Stopwatch::start();
-        let DecodedEntry { entry, since } = codec::decode_entry(payload).map_err(refuse)?;
-        self.checkpoints.observe(&self.state, at.index);
-        #[cfg(test)]
-        self.inject_divergence(&entry);
-        let reply = apply_versioned(&mut self.state, Index(at.index), &entry, since);
-        self.metrics.record_apply(entry.command.name(), started);
-        let supported = self.check_version();
-        supported.map_err(|reason| StateMachineError::Payload { at, reason })?;
-        codec::encode_reply(&reply, self.state.cluster_version).map_err(refuse)
+        let refuse = |reason: String| StateMachineError::Payload { at, reason };
+        let entries = group::unpack(payload).map_err(|error| refuse(error.to_string()))?;
+        let replies = entries.iter().map(|it| self.apply_entry(at.index, it));
+        let replies = replies.collect::<Result<Vec<_>, _>>().map_err(refuse)?;
+        Ok(group::pack(&replies))
     }
 
     fn publish(&mut self, _applied: Position) {

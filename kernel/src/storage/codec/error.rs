@@ -19,6 +19,9 @@ pub enum CodecError {
     /// A format 1 body is invalid or has unknown content.
     #[error("the body cannot be read: {0}")]
     Body(#[from] rmp_serde::decode::Error),
+    /// A group of entries ends within one of them.
+    #[error("the group of entries is truncated")]
+    TruncatedGroup,
     /// The magic number does not match.
     #[error("this is not a snapshot of a kernel")]
     NotASnapshot,

@@ -7,6 +7,7 @@
 mod entry;
 mod error;
 mod format_v1;
+pub(crate) mod group;
 mod snapshot;
 
 #[cfg(test)]
