@@ -6,9 +6,9 @@
 //! *Guarantees:* victims are selected again when it is applied
 //! (`kernel/state/src/command/tasks/preempt.rs`). Nothing is preempted if capacity is already being
 //! freed, or for part of a gang. A long queue delays no other. A workload that leaves its freed
-//! capacity unused backs off exponentially. *Limits:* a pass covers [`MAX_DEMANDS`] demands and
-//! [`MAX_AGENTS`] agents for each, and the next continues after them, so the choice may not be
-//! globally optimal.
+//! capacity unused backs off exponentially. *Limits:* a pass ends when its commands reach
+//! [`MAX_PASS_BYTES`] or a batch of demands yields none, and the next continues there. Each command
+//! chooses among [`MAX_AGENTS`] agents, so the choice may not be globally optimal.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -31,9 +31,12 @@ use kelson_state::record::Agent;
 use crate::allocator::CapacityIndex;
 use crate::healing::is_replacing;
 
-/// Maximum number of demands per pass.
-const MAX_DEMANDS: usize = 16;
-/// Maximum number of eligible agents evaluated per demand and pass.
+/// Bounds the commands of a pass, whose state gets stale while it runs: some 4,000 agents, or 250
+/// small demands.
+const MAX_PASS_BYTES: usize = 16 << 10;
+/// The number of demands that are taken from the queues together.
+const BATCH_DEMANDS: usize = 16;
+/// Maximum number of eligible agents evaluated per command.
 const MAX_AGENTS: usize = 256;
 /// The initial and maximum backoff of a workload that left its freed capacity unused. It doubles
 /// each time.
@@ -46,8 +49,8 @@ pub struct PreemptionPlanner {
     capacities: CapacityIndex,
     /// The last agent evaluated.
     last: AgentId,
-    /// The number of passes so far.
-    passes: u64,
+    /// The number of batches so far.
+    batches: u64,
     queues: BTreeMap<(Reverse<Priority>, SeatId), QueueCursor>,
     /// Freed capacity that is still unused: its agent, preemptor and expiry.
     unused_claims: Vec<(AgentId, WorkloadId, ClusterTime)>,
@@ -57,10 +60,22 @@ pub struct PreemptionPlanner {
 /// The position in the queue of one seat and priority.
 #[derive(Debug, Clone, Copy, Default)]
 struct QueueCursor {
-    /// The last pass that took from it; 0 if none has.
-    last_pass: u64,
+    /// The last batch that took from it; 0 if none has.
+    last_batch: u64,
     /// The index of the next demand.
     next: usize,
+}
+
+/// The waiting demands of one seat and priority, during a pass.
+struct Queue<'a> {
+    rank: Reverse<Priority>,
+    seat: &'a SeatId,
+    demands: Vec<&'a Demand>,
+    cursor: QueueCursor,
+    /// How many of them this pass has seen.
+    taken: usize,
+    /// Where the next pass starts, if not at the cursor.
+    resume: Option<usize>,
 }
 
 /// A period in which a workload may not preempt.
@@ -93,25 +108,44 @@ impl PreemptionPlanner {
         let mut taken = BTreeSet::new();
         let mut spare = SpareCapacity::from_claims(state, usize::MAX);
         let mut wanted = Vec::new();
-        let mut stays = BTreeSet::new();
-        for (rank, seat, place, demand) in self.next_demands(state, now) {
-            let agents = self.agents_for(state, seat, demand, (&taken, &mut spare), &mut budgets);
-            if agents.is_empty() {
-                continue;
+        let (mut queues, mut bytes) = (self.open_queues(state, now), 0);
+        while bytes < MAX_PASS_BYTES {
+            let before = wanted.len();
+            for (number, place) in self.next_batch(&mut queues) {
+                let Some(queue) = queues.get_mut(number) else {
+                    continue;
+                };
+                let Some(demand) = queue.demands.get(place) else {
+                    continue;
+                };
+                let room = (&taken, &mut spare);
+                let left = MAX_PASS_BYTES.saturating_sub(bytes);
+                for agents in self.agents_for(state, (queue.seat, demand), room, &mut budgets, left)
+                {
+                    taken.extend(&agents);
+                    bytes += command_bytes(&agents);
+                    // It may need more than one pass finds, so its queue resumes with it.
+                    queue.resume.get_or_insert(place);
+                    wanted.push(Preempt {
+                        seat: queue.seat.clone(),
+                        key: demand.key,
+                        agents,
+                    });
+                }
             }
-            taken.extend(&agents);
-            // It may need more than one pass finds, so its queue resumes with it.
-            if let Some(cursor) = self.queues.get_mut(&(rank, seat.clone()))
-                && stays.insert((rank, seat))
-            {
-                cursor.next = place;
+            if wanted.len() == before {
+                break;
             }
-            wanted.push(Preempt {
-                seat: seat.clone(),
-                key: demand.key,
-                agents,
-            });
         }
+        let cursors = queues.into_iter().map(|queue| {
+            let next = queue.resume.unwrap_or(queue.cursor.next);
+            let cursor = QueueCursor {
+                next,
+                ..queue.cursor
+            };
+            ((queue.rank, queue.seat.clone()), cursor)
+        });
+        self.queues = cursors.collect();
         wanted
     }
 
@@ -148,12 +182,8 @@ impl PreemptionPlanner {
         }
     }
 
-    /// The demands of this pass with their queue positions, highest priority first.
-    fn next_demands<'a>(
-        &mut self,
-        state: &'a State,
-        now: ClusterTime,
-    ) -> Vec<(Reverse<Priority>, &'a SeatId, usize, &'a Demand)> {
+    /// The queues of the demands that may preempt.
+    fn open_queues<'a>(&self, state: &'a State, now: ClusterTime) -> Vec<Queue<'a>> {
         let mut waiting: BTreeMap<(Reverse<Priority>, &SeatId), Vec<&Demand>> = BTreeMap::new();
         for (id, seat) in &state.seats {
             for demand in seat.demand.iter() {
@@ -170,40 +200,48 @@ impl PreemptionPlanner {
                 }
             }
         }
-        let known = std::mem::take(&mut self.queues);
-        let queues = waiting.into_iter().map(|((rank, seat), demands)| {
-            let cursor = known.get(&(rank, seat.clone())).copied();
-            (cursor.unwrap_or_default(), rank, seat, demands)
+        let queues = waiting.into_iter().map(|((rank, seat), demands)| Queue {
+            cursor: (self.queues.get(&(rank, seat.clone())).copied()).unwrap_or_default(),
+            rank,
+            seat,
+            demands,
+            taken: 0,
+            resume: None,
         });
-        let mut queues: Vec<_> = queues.collect();
-        queues.sort_by_key(|(cursor, ..)| cursor.last_pass);
-        self.passes += 1;
-        let mut next = Vec::new();
-        for taken in 0..MAX_DEMANDS {
-            let open = queues.iter_mut().filter(|(.., all)| all.len() > taken);
-            for (cursor, rank, seat, demands) in open.take(MAX_DEMANDS - next.len()) {
-                let place = cursor.next % demands.len();
-                next.extend(demands.get(place).map(|it| (*rank, *seat, place, *it)));
-                (cursor.last_pass, cursor.next) = (self.passes, place + 1);
-            }
-        }
-        let queues = queues.into_iter();
-        let queues = queues.map(|(cursor, rank, seat, _)| ((rank, seat.clone()), cursor));
-        self.queues = queues.collect();
-        next.sort_by_key(|(rank, ..)| *rank);
-        next
+        queues.collect()
     }
 
-    /// The agents on which to preempt for a demand, cheapest first. It skips agents `taken` by
-    /// other demands, and tasks that fit in the `spare` capacity of other claims.
+    /// The next demands that this pass has not seen, as positions of a queue and within it, highest
+    /// priority first.
+    fn next_batch(&mut self, queues: &mut [Queue<'_>]) -> Vec<(usize, usize)> {
+        queues.sort_by_key(|it| (it.cursor.last_batch, it.rank, it.seat));
+        self.batches += 1;
+        let mut next = Vec::new();
+        for _ in 0..BATCH_DEMANDS {
+            let open = queues.iter_mut().enumerate();
+            let open = open.filter(|(_, it)| it.taken < it.demands.len());
+            for (number, queue) in open.take(BATCH_DEMANDS - next.len()) {
+                let place = queue.cursor.next % queue.demands.len();
+                next.push((queue.rank, number, place));
+                (queue.cursor.last_batch, queue.cursor.next) = (self.batches, place + 1);
+                queue.taken += 1;
+            }
+        }
+        next.sort_by_key(|(rank, ..)| *rank);
+        Vec::from_iter(next.into_iter().map(|(_, number, place)| (number, place)))
+    }
+
+    /// The agents on which to preempt for a demand: a list for each command, cheapest first. It
+    /// skips agents `taken` by other demands, and tasks that fit in the `spare` capacity of other
+    /// claims. Only the first command may exceed `max_bytes`.
     fn agents_for(
         &mut self,
         state: &State,
-        seat: &SeatId,
-        demand: &Demand,
+        (seat, demand): (&SeatId, &Demand),
         (taken, spare): (&BTreeSet<AgentId>, &mut Vec<SpareCapacity>),
         budgets: &mut DisruptionBudgets,
-    ) -> Vec<AgentId> {
+        max_bytes: usize,
+    ) -> Vec<Vec<AgentId>> {
         let Some(preemptor) = Preemptor::for_demand(state, seat, demand) else {
             return Vec::new();
         };
@@ -222,39 +260,51 @@ impl PreemptionPlanner {
         let behind = (Bound::Excluded(self.last), Bound::Unbounded);
         let all = state.agents.range(behind);
         let all = all.chain(state.agents.range(..=self.last));
-        let eligible = all.map(|(_, agent)| agent).filter(is_eligible);
+        let mut eligible = all.map(|(_, agent)| agent).filter(is_eligible);
         if preemptor.is_gang() {
             let agents: Vec<Arc<Agent>> = eligible.take(MAX_AGENTS).cloned().collect();
             self.last = agents.last().map_or(self.last, |agent| agent.id);
-            let victims = preemptor.gang_victims(state, &agents, budgets).into_iter();
-            return victims.map(|victims| victims.agent).collect();
+            let victims = preemptor.gang_victims(state, &agents, budgets);
+            let agents = Vec::from_iter(victims.iter().map(|victims| victims.agent));
+            return Vec::from_iter((!agents.is_empty()).then_some(agents));
         }
         let mut left =
             preemptor.consume_spare(spare, |it| matchers.matches(it) && domains.allow(it));
-        let mut last = self.last;
-        let mut found: Vec<Victims> = Vec::new();
-        for agent in eligible.take(MAX_AGENTS) {
-            last = agent.id;
-            match preemptor.evaluate_agent(state, agent, (preemptor.unclaimed, 1), budgets) {
-                PreemptionOutcome::Fits(count) => left = left.saturating_sub(count),
-                PreemptionOutcome::Victims(victims) => found.push(victims),
-                PreemptionOutcome::Infeasible => {}
+        let (mut commands, mut bytes) = (Vec::new(), 0);
+        loop {
+            let mut found: Vec<Victims> = Vec::new();
+            for agent in eligible.by_ref().take(MAX_AGENTS) {
+                self.last = agent.id;
+                match preemptor.evaluate_agent(state, agent, (preemptor.unclaimed, 1), budgets) {
+                    PreemptionOutcome::Fits(count) => left = left.saturating_sub(count),
+                    PreemptionOutcome::Victims(victims) => found.push(victims),
+                    PreemptionOutcome::Infeasible => {}
+                }
+            }
+            found.sort_by_key(Victims::cost);
+            let mut agents = Vec::new();
+            for victims in found.into_iter().take(Preempt::MAX_AGENTS) {
+                if left == 0 {
+                    break;
+                }
+                left = left.saturating_sub(victims.count);
+                budgets.spend(state, &victims.tasks);
+                spare.extend(preemptor.spare_after(state, &victims));
+                agents.push(victims.agent);
+            }
+            bytes += command_bytes(&agents);
+            let continues = agents.len() == Preempt::MAX_AGENTS && left > 0 && bytes < max_bytes;
+            commands.extend((!agents.is_empty()).then_some(agents));
+            if !continues {
+                return commands;
             }
         }
-        found.sort_by_key(Victims::cost);
-        let mut agents = Vec::new();
-        for victims in found.into_iter().take(Preempt::MAX_AGENTS) {
-            if left == 0 {
-                break;
-            }
-            left = left.saturating_sub(victims.count);
-            budgets.spend(state, &victims.tasks);
-            spare.extend(preemptor.spare_after(state, &victims));
-            agents.push(victims.agent);
-        }
-        self.last = last;
-        agents
     }
+}
+
+/// The approximate size of a command in the log.
+fn command_bytes(agents: &[AgentId]) -> usize {
+    64 + 3 * agents.len()
 }
 
 /// The preemptor's topology constraints.

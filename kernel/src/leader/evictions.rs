@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
+use futures_util::{StreamExt as _, stream};
 use kelson_model::agent::AgentState;
 use kelson_model::id::AgentId;
 use kelson_model::quantity::Millis;
@@ -27,6 +28,8 @@ const PREEMPTION_INTERVAL: Duration = Duration::from_millis(20);
 const SCAN_BACKOFF_FACTOR: u32 = 20;
 /// How long cached deadlines are used.
 const DEADLINE_CACHE_TTL: Millis = Millis(10_000);
+/// Concurrent proposals share log entries. More would delay the requests that queue behind them.
+const CONCURRENT_PROPOSALS: usize = 16;
 /// Watchdog deadline for one pass.
 const WATCHDOG_DEADLINE: Duration = Duration::from_secs(10);
 
@@ -66,8 +69,10 @@ pub async fn run_evictions(kernel: LeaderTerm) -> Result<(), SubmitError> {
         let unsettled = || kernel.state().agents_with_deadlines().count();
         let before = (!wanted.is_empty()).then(unsettled);
         commands.extend(wanted);
-        for command in commands {
-            match kernel.propose(command).await {
+        let proposals = stream::iter(commands).map(|command| kernel.propose(command));
+        let mut outcomes = proposals.buffered(CONCURRENT_PROPOSALS);
+        while let Some(outcome) = outcomes.next().await {
+            match outcome {
                 Ok(_) => {}
                 Err(error @ SubmitError::Propose(ProposeError::Stopped { .. })) => {
                     return Err(error);
@@ -79,6 +84,7 @@ pub async fn run_evictions(kernel: LeaderTerm) -> Result<(), SubmitError> {
                 }
             }
         }
+        drop(outcomes);
         watchdog.waiting("for its next look", Some(POLL_INTERVAL + WATCHDOG_DEADLINE));
         let has_preempted = before.is_some_and(|before| unsettled() > before);
         sleep(if has_preempted {

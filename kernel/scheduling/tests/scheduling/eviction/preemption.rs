@@ -581,6 +581,31 @@ fn nobody_gives_way_again_soon_to_whoever_has_left_the_room_that_was_made() {
 }
 
 #[test]
+fn one_pass_covers_many_demands_and_many_agents() {
+    for (demands, tasks_each) in [(40, 1), (1, 330)] {
+        let mut world = urgent_shop().world;
+        let count = demands * tasks_each;
+        let agents = Vec::from_iter((0..count).map(|_| world.agent(1, 4096)));
+        for (number, agent) in agents.iter().enumerate() {
+            fill(
+                &mut world,
+                &format!("low-{number}"),
+                ranked(1, -1),
+                *agent,
+                1,
+            );
+        }
+        for number in 0..demands {
+            want(&mut world, &format!("high-{number}"), tasks_each, 0);
+        }
+        look(&mut world);
+        let notified = agents.iter().filter(|it| leaving(&world, **it).len() == 1);
+        // A command takes the cheapest 64 of the 256 agents that it evaluates.
+        assert_eq!(notified.count(), if demands == 1 { 128 } else { 40 });
+    }
+}
+
+#[test]
 fn ten_thousand_hopeless_rows_of_one_seat_keep_no_other_waiting() {
     let mut world = urgent_shop().world;
     let agent = world.agent(1, 4096);
