@@ -1,5 +1,5 @@
-//! Dedicated Tokio runtimes for Raft and for scheduling rounds. They keep heartbeats and placements
-//! out of the API's run queue, which is long when thousands of agents attach.
+//! Dedicated Tokio runtimes for Raft, scheduling rounds and TLS handshakes. They keep these apart
+//! from the API's run queue, which is long when thousands of agents attach.
 
 use std::io;
 use std::sync::{Mutex, PoisonError};

@@ -1,5 +1,7 @@
 //! The traits through which the kernel calls schedulers. `plugins/host` implements them.
 
+use std::sync::Arc;
+
 use kelson_model::framework::{Description, Limits, LogLevel, SeatUsage};
 use kelson_model::id::Digest;
 use kelson_model::object::{Namespace, ObjectKey};
@@ -40,6 +42,9 @@ pub struct Problem {
     pub message: String,
 }
 
+/// The content of a component, which a host may keep.
+pub type SharedBytes = Arc<dyn AsRef<[u8]> + Send + Sync>;
+
 /// A host of scheduler components. Calls block; different seats may be called at the same time from
 /// different threads.
 pub trait SchedulerHost: Send + Sync + 'static {
@@ -54,6 +59,19 @@ pub trait SchedulerHost: Send + Sync + 'static {
         component: &[u8],
         limits: &Limits,
     ) -> Result<Description, ComponentLoadError>;
+
+    /// Like [`Self::load`], but the code may stay on disk until its first call or `load`.
+    ///
+    /// # Errors
+    /// The reason why the component cannot be used.
+    fn load_on_demand(
+        &self,
+        digest: &Digest,
+        component: SharedBytes,
+        limits: &Limits,
+    ) -> Result<Description, ComponentLoadError> {
+        self.load(digest, (*component).as_ref(), limits)
+    }
 
     /// Unloads a component that no framework uses. Calls to it fail until it is loaded again.
     fn unload(&self, component: &Digest);
@@ -89,6 +107,21 @@ pub trait SchedulerHost: Send + Sync + 'static {
     /// # Errors
     /// The turn was aborted, and the instance is dropped.
     fn turn(&self, request: &TurnRequest) -> Result<TurnOutcome, TurnError>;
+
+    /// Runs one turn on a new instance, which stays apart from the seat until it is activated.
+    ///
+    /// # Errors
+    /// The turn was aborted, or this host has no standby instances.
+    fn standby(
+        &self,
+        _request: &TurnRequest,
+    ) -> Result<(TurnOutcome, Box<dyn StandbyInstance>), TurnError> {
+        let message = "this host has no standby instances".to_owned();
+        Err(TurnError::Failed {
+            call: "restore",
+            message,
+        })
+    }
 
     /// Runs a read-only command on a throw-away instance, with JSON input and output.
     ///
@@ -131,6 +164,12 @@ pub trait SchedulerHost: Send + Sync + 'static {
 
     /// Begins turns on a fork of the state, for a preview.
     fn fork(&self) -> Box<dyn ForkTurns + '_>;
+}
+
+/// An instance that a follower holds for the time when it leads.
+pub trait StandbyInstance: Send {
+    /// Makes it the instance of its seat.
+    fn activate(self: Box<Self>);
 }
 
 /// Runs turns on a fork of the state. The fork has its own instances, which persist between turns

@@ -23,7 +23,9 @@ mod request;
 pub mod turn_size;
 
 pub use self::errors::{ComponentLoadError, TurnError};
-pub use self::host::{COMPILE_TIMEOUT, ForkTurns, LogLine, Problem, SchedulerHost};
+pub use self::host::{
+    COMPILE_TIMEOUT, ForkTurns, LogLine, Problem, SchedulerHost, SharedBytes, StandbyInstance,
+};
 pub use self::limits::{
     MAX_CALL_BYTES, MAX_CALLS, MAX_KEY_BYTES, MAX_MESSAGE_BYTES, MAX_MESSAGES, MAX_REFUSALS,
     MAX_SLOT, MAX_TASKS_PER_SEAT, MAX_VARIABLE_BYTES, MAX_VARIABLES, MAX_WAITING_BYTES,

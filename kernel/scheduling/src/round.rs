@@ -34,6 +34,7 @@ mod memory;
 mod rate_limit;
 mod refused;
 mod stall;
+mod standby;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -62,6 +63,7 @@ pub use self::eligibility::{TurnEligibility, TurnReasons};
 pub use self::invariant::overlooked_seats;
 pub use self::memory::{RoundMemory, SeatBackoff};
 pub(crate) use self::stall::{changes_state, is_stalled};
+pub use self::standby::{StandbyPoint, plan_standby};
 
 /// One turn to run.
 #[derive(Clone)]

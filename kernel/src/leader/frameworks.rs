@@ -8,6 +8,7 @@
 //! proposal is retried after a second.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -343,7 +344,8 @@ async fn install(
 ) -> Result<InstallOutcome, SubmitError> {
     let host = kernel.host().clone();
     let wanted = (digest.clone(), options.limits.clone());
-    let loaded = blocking(move || host.load(&wanted.0, &component, &wanted.1)).await;
+    let loaded =
+        blocking(move || host.load_on_demand(&wanted.0, Arc::new(component), &wanted.1)).await;
     let reason = match loaded {
         Ok(Ok(description)) => {
             info!(framework = %key.name, component = %digest, "component loaded");

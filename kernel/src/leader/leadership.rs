@@ -1,7 +1,8 @@
 //! Starts the leader's loops when this member is elected, and stops them when its term ends.
 //!
 //! *Flow:* after an election, a read barrier applies all earlier commits and cluster time resumes.
-//! The loops then start with no round state or scheduler instances from earlier terms.
+//! The loops then start with no round state or scheduler instances from earlier terms, but with
+//! the instances that this member has prepared as a follower (`standby.rs`).
 //! *Guarantees:* a loop sees everything committed before its term, and its proposals are fenced by
 //! that term. One term's loops stop before the next term's start. *Caveats:* a loop is cancelled at
 //! its next await, and a turn in the sandbox runs to completion without effect.
@@ -20,6 +21,7 @@ use tracing::{info, warn};
 
 use super::isolation::run_isolation;
 use super::memory_quotas::run_memory_quotas;
+use super::standby::Standbys;
 use super::{
     TransferAttempts, run_clock, run_evictions, run_frameworks, run_leases, run_rounds, run_upgrade,
 };
@@ -129,13 +131,16 @@ pub async fn run_leader(kernel: Kernel, loops: Vec<LeaderLoop>) -> Result<(), St
         dedicated.map_err(|error| format!("cannot start scheduling threads: {error}"))?;
     let here = Handle::current();
     let mut terms = kernel.watch_leader_term();
+    let mut standbys = Standbys::default();
     loop {
         let Some(term) = *terms.borrow_and_update() else {
-            if terms.changed().await.is_err() {
-                return Ok(());
+            tokio::select! {
+                changed = terms.changed() => if changed.is_err() { return Ok(()) },
+                never = standbys.maintain(&kernel) => match never {},
             }
             continue;
         };
+        *kernel.memory() = standbys.activate();
         let leader = LeaderTerm::new(kernel.clone(), term);
         let mut work: JoinSet<(&'static str, LeaderLoopResult)> = JoinSet::new();
         for entry in &loops {

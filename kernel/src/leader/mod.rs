@@ -13,6 +13,7 @@ mod leases;
 mod memory_quotas;
 mod rounds;
 mod self_upgrade;
+mod standby;
 mod transfers;
 mod workload_ca;
 

@@ -1,13 +1,13 @@
 //! The scheduling loop: plans rounds, runs turns in the sandbox and proposes their outcomes.
 //!
 //! *Flow:* a round is planned on a state change, a finished turn, a wake-up or an explicit request.
-//! Turns run in a pool sized to the CPU count, and each is proposed when it finishes. *Guarantees:*
-//! no seat waits for another seat's turn. An aborted, lost or rejected turn has no effect: its
-//! instance is dropped and its changes are delivered again. A no-op outcome writes no entry. The
-//! loop exits only when the log stops. *Assumes:* this member is the leader, and proposals are
-//! fenced by its term. *Caveats:* large turns are proposed serially, to bound head-of-line blocking
-//! in the log. A queued turn sees the state from when it was planned. A seat's first turn waits for
-//! its component to load.
+//! Turns run in a pool sized to the CPU count, and each is proposed when it finishes. Failing seats
+//! have a pool of their own. *Guarantees:* no healthy seat waits for a failing one. An aborted,
+//! lost or rejected turn has no effect: its instance is dropped and its changes are delivered
+//! again. A no-op outcome writes no entry. The loop exits only when the log stops. *Assumes:* this
+//! member is the leader, and proposals are fenced by its term. *Caveats:* large turns are proposed
+//! serially, to bound head-of-line blocking in the log. A queued turn sees the state from when it
+//! was planned. A seat's first turn waits for its component to load.
 
 use std::collections::BTreeSet;
 use std::future::Future;
@@ -34,7 +34,7 @@ use crate::handle::leader_term::LeaderTerm;
 use crate::handle::proposals::SubmitError;
 use crate::metrics::{Metrics, Stopwatch};
 use kelson_kernel_raft::ProposeError;
-use kelson_kernel_runtime::blocking::blocking;
+use kelson_kernel_runtime::blocking::{blocking, blocking_in_background};
 use kelson_kernel_runtime::watchdog::WatchdogHandle;
 
 /// Longest sleep without a wake-up; a round that finds nothing costs microseconds.
@@ -50,11 +50,15 @@ const MAX_BACKOFF: Duration = Duration::from_secs(5);
 const MAX_IN_FLIGHT_OPERATIONS: u32 = 2000;
 /// A turn with no more operations than this waits for no other.
 const SMALL_TURN_OPERATIONS: u32 = 16;
+/// Failing seats run on at most one in this many cores.
+const FAILING_SHARE: usize = 4;
 
 /// Concurrency limits shared by all turns.
 struct TurnPool {
-    /// One permit per running turn.
+    /// One permit per running turn of a healthy seat.
     permits: Arc<Semaphore>,
+    /// The same for seats whose last turn was aborted, which often use their whole budget.
+    failing: Arc<Semaphore>,
     /// See [`MAX_IN_FLIGHT_OPERATIONS`].
     operations: Semaphore,
     /// One diagnosis runs at a time, outside `permits`, so that no other seat's turn waits for it.
@@ -65,6 +69,7 @@ impl TurnPool {
     fn new(permits: usize) -> Self {
         Self {
             permits: Arc::new(Semaphore::new(permits)),
+            failing: Arc::new(Semaphore::new(permits.div_ceil(FAILING_SHARE))),
             operations: Semaphore::new(MAX_IN_FLIGHT_OPERATIONS as usize),
             diagnoses: Semaphore::new(1),
         }
@@ -185,22 +190,25 @@ fn begin_round(
     turns: &mut JoinSet<Result<(), SubmitError>>,
 ) -> Duration {
     let since = Stopwatch::start();
-    let (round, now) = {
+    let (round, failing, now) = {
         // Read the state under the lock, so that it is at least as new as the memory's finished
         // turns.
         let mut memory = context.memory();
         let state = view.borrow_and_update().clone();
         memory.set_loaded_components(context.components());
         let now = context.now();
-        (plan_round(&state, &mut memory, now), now)
+        let round = plan_round(&state, &mut memory, now);
+        let is_failing = |it: &PlannedTurn| memory.failing(&state, &it.request.seat).is_some();
+        let failing = Vec::from_iter(round.turns.iter().map(is_failing));
+        (round, failing, now)
     };
     context.metrics().record_round(since);
     for seat in &round.stale_instances {
         context.host().drop_instance(seat);
     }
-    for turn in round.turns {
+    for (turn, is_failing) in round.turns.into_iter().zip(failing) {
         let span = info_span!("turn", seat = %turn.request.seat, turn = turn.request.turn_no);
-        turns.spawn(run_turn(context.clone(), Arc::clone(pool), turn).instrument(span));
+        turns.spawn(run_turn(context.clone(), Arc::clone(pool), turn, is_failing).instrument(span));
     }
     let until = |at: ClusterTime| Duration::from_millis(at.since(now).0);
     round.wake_at.map_or(MAX_IDLE, until).min(MAX_IDLE)
@@ -249,21 +257,31 @@ async fn run_turn<G: RoundContext>(
     context: G,
     pool: Arc<TurnPool>,
     turn: PlannedTurn,
+    is_failing: bool,
 ) -> Result<(), SubmitError> {
     let turn = Arc::new(turn);
-    let permit = Arc::clone(&pool.permits).acquire_owned().await;
+    let permits = if is_failing {
+        &pool.failing
+    } else {
+        &pool.permits
+    };
+    let permit = Arc::clone(permits).acquire_owned().await;
     let (running, host) = (Arc::clone(&turn), Arc::clone(context.host()));
     let span = tracing::Span::current();
     let metrics = context.metrics().clone();
-    let result = blocking(move || {
+    let call = move || {
         let _entered = span.enter();
         let since = Stopwatch::start();
         let result = host.turn(&running.request);
         metrics.record_turn(since);
         drop(permit);
         result
-    });
-    let result = result.await.unwrap_or_else(|error| {
+    };
+    let result = match is_failing {
+        true => blocking_in_background(call).await,
+        false => blocking(call).await,
+    };
+    let result = result.unwrap_or_else(|error| {
         Err(TurnError::Trapped {
             call: "turn",
             message: format!("the sandbox itself failed: {error}"),

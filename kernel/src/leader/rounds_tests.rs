@@ -16,7 +16,7 @@ use kelson_model::quantity::Millis;
 use kelson_model::request::{Accept, Stage};
 use kelson_model::time::WallTime;
 use kelson_scheduler_api::{
-    ComponentLoadError, ForkTurns, Op, Operation, Problem, SeatId, TurnRequest,
+    ComponentLoadError, ForkTurns, Op, Operation, Problem, SeatId, StandbyInstance, TurnRequest,
 };
 use kelson_scheduling::round::overlooked_seats;
 use kelson_state::codec::CodecError;
@@ -25,6 +25,7 @@ use kelson_state::{Entry, apply};
 use serde_json::json;
 
 use super::*;
+use crate::leader::standby::Standbys;
 use kelson_kernel_runtime::watchdog::Watchdog;
 
 type Scheduler = dyn Fn(&TurnRequest, usize) -> Result<TurnOutcome, TurnError> + Send + Sync;
@@ -57,10 +58,22 @@ impl SchedulerHost for Host {
     fn query(&self, _: &TurnRequest, _: &str, _: &str) -> Result<String, TurnError> {
         Ok(String::new())
     }
+    fn standby(
+        &self,
+        request: &TurnRequest,
+    ) -> Result<(TurnOutcome, Box<dyn StandbyInstance>), TurnError> {
+        Ok((self.turn(request)?, Box::new(NoInstance)))
+    }
     fn drop_instance(&self, _: &SeatId) {}
     fn fork(&self) -> Box<dyn ForkTurns + '_> {
         Box::new(OnFork(self))
     }
+}
+
+struct NoInstance;
+
+impl StandbyInstance for NoInstance {
+    fn activate(self: Box<Self>) {}
 }
 
 struct OnFork<'a>(&'a Host);
@@ -400,6 +413,36 @@ async fn a_long_turn_does_not_block_other_seats() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn failing_seats_leave_the_pool_to_healthy_ones() {
+    let (let_go, held) = channel::<()>();
+    let held = Mutex::new(held);
+    let world = World::begin(move |request, before| {
+        if request.seat == seat("healthy") {
+            return Ok(TurnOutcome::default());
+        }
+        if before > 0 {
+            // It returns when the test ends.
+            let _ = held.lock().unwrap().recv();
+        }
+        Err(TurnError::TimedOut { call: "turn" })
+    });
+    let failing = ["one", "two", "three"];
+    failing.iter().for_each(|it| world.serve(it));
+    let all_paused = |world: &World| world.memory().pauses().len() == failing.len();
+    world.until("a pause of each", all_paused).await;
+    tokio::time::advance(Duration::from_secs(2)).await;
+    while world.memory().in_flight().count() < failing.len() {
+        tokio::task::yield_now().await;
+    }
+    world.serve("healthy");
+    while world.turns("healthy") < 1 {
+        tokio::task::yield_now().await;
+    }
+    assert!(failing.iter().map(|it| world.turns(it)).sum::<usize>() <= failing.len() + 1);
+    drop(let_go);
+}
+
+#[tokio::test(start_paused = true)]
 async fn only_a_stopped_log_ends_the_loop() {
     let world = World::begin(|request, before| Ok(changing_status(request, before)));
     let errors = [
@@ -556,6 +599,35 @@ async fn a_seat_that_keeps_changing_its_status_is_throttled() {
     world.serve("default");
     while world.turns("default") == before {
         tokio::task::yield_now().await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_standby_is_prepared_once_for_each_rest_of_a_large_seat() {
+    // A status for each new generation, and nothing in other turns.
+    let reported = Mutex::new(0);
+    let world = World::begin(move |request, before| {
+        let generation = request.view.all_rows().workloads.pop().unwrap().generation;
+        match std::mem::replace(&mut *reported.lock().unwrap(), generation) < generation {
+            true => Ok(changing_status(request, before)),
+            false => Ok(TurnOutcome::default()),
+        }
+    });
+    for (min_rows, expected) in [(2, [0, 0, 0]), (1, [0, 1, 0])] {
+        let mut standbys = Standbys::default();
+        for _ in 0..2 {
+            world.serve("default");
+            world.wait_until_idle().await;
+            let mut prepared = Vec::new();
+            for _ in 0..3 {
+                let (state, before) = (world.state(), world.turns("default"));
+                standbys
+                    .scan(&state, world.host(), min_rows, |_| true)
+                    .await;
+                prepared.push(world.turns("default") - before);
+            }
+            assert_eq!(prepared, expected);
+        }
     }
 }
 

@@ -2,8 +2,9 @@
 //!
 //! *Flow:* built-in, active and desired components are loaded in parallel. Followers therefore
 //! compile a component at the same time as the leader, before it is activated. Unreferenced
-//! components are unloaded. *Guarantees:* loading delays only the turns of that framework. A load
-//! error is logged and surfaces as failures of the framework's seats. Missing blobs are fetched.
+//! components are unloaded, and a built-in one without seats is compiled but left on disk.
+//! *Guarantees:* loading delays only the turns of that framework. A load error is logged and
+//! surfaces as failures of the framework's seats. Missing blobs are fetched.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -14,6 +15,7 @@ use kelson_model::id::Digest;
 use kelson_model::object::ObjectKey;
 use kelson_scheduler_api::{COMPILE_TIMEOUT, ComponentLoadError};
 use kelson_state::State;
+use kelson_state::record::Framework;
 use serde::Deserialize;
 use tokio::sync::Semaphore;
 use tokio::task::JoinSet;
@@ -39,6 +41,8 @@ struct ComponentRef {
     framework: String,
     component: Digest,
     limits: Limits,
+    /// Whether its code may stay on disk until it is called.
+    is_unused: bool,
 }
 
 /// The built-in components.
@@ -48,8 +52,13 @@ fn built_ins(kernel: &Kernel) -> Vec<ComponentRef> {
         framework: built_in.name.clone(),
         component: built_in.digest.clone(),
         limits: built_in.limits.clone(),
+        is_unused: true,
     });
     named.collect()
+}
+
+fn is_unused(state: &State, framework: &Framework) -> bool {
+    framework.is_built_in && state.seats_of(&framework.key).next().is_none()
 }
 
 /// The active components and their rollback targets.
@@ -61,6 +70,7 @@ fn active(state: &State) -> impl Iterator<Item = ComponentRef> + '_ {
             framework: framework.key.name.clone(),
             component: framework.component.clone()?,
             limits: framework.limits.clone(),
+            is_unused: is_unused(state, framework),
         })
     })
 }
@@ -74,6 +84,7 @@ fn desired(state: &State) -> impl Iterator<Item = ComponentRef> + '_ {
             framework: key.name.clone(),
             component: spec.digest?,
             limits: spec.limits,
+            is_unused: false,
         })
     })
 }
@@ -107,6 +118,7 @@ pub async fn run_component_loader(kernel: Kernel) {
             state.frameworks.clone(),
             state.probations.clone(),
             generations(&state),
+            Vec::from_iter(state.frameworks.values().map(|it| is_unused(&state, it))),
         ));
         if newest != known {
             known = newest;
@@ -175,6 +187,7 @@ async fn try_load(kernel: &Kernel, named: &ComponentRef) -> bool {
         framework,
         component,
         limits,
+        is_unused,
     } = named;
     let mut all_built_in = kernel.config().built_in.iter();
     let built_in = all_built_in.find(|built_in| built_in.digest == *component);
@@ -189,8 +202,12 @@ async fn try_load(kernel: &Kernel, named: &ComponentRef) -> bool {
         },
     };
     let host = kernel.host().clone();
-    let (digest, limits) = (component.clone(), limits.clone());
-    match blocking(move || host.load(&digest, &content, &limits)).await {
+    let (digest, limits, is_unused) = (component.clone(), limits.clone(), *is_unused);
+    let load = move || match is_unused {
+        true => host.load_on_demand(&digest, Arc::new(content), &limits),
+        false => host.load(&digest, &content, &limits),
+    };
+    match blocking(load).await {
         Ok(Ok(_)) => true,
         Ok(Err(fault)) => {
             warn!(%framework, %component, %fault, "the component cannot be loaded");

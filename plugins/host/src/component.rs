@@ -3,7 +3,7 @@
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use kelson_model::framework::{Description, Limits};
-use kelson_scheduler_api::ComponentLoadError;
+use kelson_scheduler_api::{ComponentLoadError, SharedBytes};
 use wasmtime::Engine;
 use wasmtime::component::types::ComponentItem;
 use wasmtime::component::{Component, HasSelf, InstancePre, Linker};
@@ -42,7 +42,22 @@ pub(crate) struct LoadedScheduler {
     /// A pool of instances for validating specifications.
     pub(crate) validators: Mutex<Vec<Instance>>,
     /// Protects its entry in the compile cache from eviction.
-    pub(crate) _pin: Option<std::fs::File>,
+    pub(crate) pin: Option<std::fs::File>,
+}
+
+/// How far a component is loaded.
+#[derive(Default)]
+pub(crate) enum Residence {
+    #[default]
+    Absent,
+    /// It is compiled, and its code is in the cache.
+    OnDisk {
+        content: SharedBytes,
+        limits: Limits,
+        description: Description,
+        _pin: std::fs::File,
+    },
+    InMemory(Arc<LoadedScheduler>),
 }
 
 impl LoadedScheduler {

@@ -12,14 +12,14 @@ use kelson_model::object::{Namespace, ObjectKey};
 use kelson_model::text;
 use kelson_scheduler_api::{
     ComponentLoadError, ForkTurns, LogLine, Problem, RecordingFormat, SchedulerHost, SeatId,
-    TurnError, TurnOutcome, TurnRequest,
+    SharedBytes, StandbyInstance, TurnError, TurnOutcome, TurnRequest,
 };
 use wasmtime::Engine;
 use wasmtime::component::Component;
 
 use crate::cache::{CachedResult, CompileCache};
 use crate::compiler::{CompileFailure, Compiler};
-use crate::component::{self, Code, LoadedScheduler};
+use crate::component::{self, Code, LoadedScheduler, Residence};
 use crate::description;
 use crate::engine::{self, Ticker};
 use crate::instance::{Budget, Instance, WarmInstance};
@@ -28,7 +28,7 @@ use crate::log_store::LogStore;
 use crate::precompiled;
 use crate::question::{self, Question};
 use crate::recordings::Recordings;
-use crate::seats::Seats;
+use crate::seats::{Seats, Standby};
 use crate::template;
 use crate::unsandboxed::Native;
 use crate::usage::{TurnUsage, Usage};
@@ -105,7 +105,7 @@ pub struct WasmHost {
     cache: CompileCache,
     compiler: Compiler,
     components: Mutex<BTreeMap<Digest, Arc<ComponentSlot>>>,
-    seats: Seats,
+    seats: Arc<Seats>,
     logs: Mutex<LogStore>,
     usage: Usage,
     recordings: Recordings,
@@ -115,8 +115,8 @@ pub struct WasmHost {
     _ticker: Ticker,
 }
 
-/// Holds a component once it has been compiled.
-type ComponentSlot = Mutex<Option<Arc<LoadedScheduler>>>;
+/// Locked while a component is compiled, so that concurrent loads share the result.
+type ComponentSlot = Mutex<Residence>;
 
 impl WasmHost {
     /// Creates a host with its engine, its cache and its ticker thread, which stops when it is
@@ -139,7 +139,7 @@ impl WasmHost {
         Ok(Self {
             turn: budget(config.turn_fuel, config.turn_cpu_limit),
             restore: budget(config.restore_fuel, config.restore_cpu_limit),
-            seats: Seats::new(config.warm_instances),
+            seats: Arc::new(Seats::new(config.warm_instances)),
             components: Mutex::default(),
             logs: Mutex::default(),
             usage: Usage::default(),
@@ -167,13 +167,55 @@ impl WasmHost {
         digest: &Digest,
         call: &'static str,
     ) -> Result<Arc<LoadedScheduler>, TurnError> {
-        let place = self.components().get(digest).map(Arc::clone);
-        place
-            .and_then(|place| place.lock().unwrap_or_else(PoisonError::into_inner).clone())
-            .ok_or_else(|| TurnError::Failed {
-                call,
-                message: format!("the component {digest} is not loaded"),
-            })
+        let failed = |message| TurnError::Failed { call, message };
+        let place = self.components().get(digest).cloned().unwrap_or_default();
+        let mut residence = place.lock().unwrap_or_else(PoisonError::into_inner);
+        match &*residence {
+            Residence::Absent => Err(failed(format!("the component {digest} is not loaded"))),
+            Residence::InMemory(loaded) => Ok(Arc::clone(loaded)),
+            Residence::OnDisk {
+                content, limits, ..
+            } => {
+                let loaded = self.load_component(digest, (**content).as_ref(), limits);
+                let loaded = Arc::new(loaded.map_err(|error| failed(error.to_string()))?);
+                *residence = Residence::InMemory(Arc::clone(&loaded));
+                Ok(loaded)
+            }
+        }
+    }
+
+    /// Loads a component. With `kept`, its code may stay on disk.
+    fn install(
+        &self,
+        digest: &Digest,
+        content: &[u8],
+        limits: &Limits,
+        kept: Option<&SharedBytes>,
+    ) -> Result<Description, ComponentLoadError> {
+        let place = self.slot(digest);
+        let mut residence = place.lock().unwrap_or_else(PoisonError::into_inner);
+        match (&*residence, kept) {
+            (Residence::InMemory(loaded), _) => return Ok(loaded.description.clone()),
+            (Residence::OnDisk { description, .. }, Some(_)) => return Ok(description.clone()),
+            (Residence::OnDisk { .. } | Residence::Absent, _) => {}
+        }
+        let mut loaded = self
+            .load_component(digest, content, limits)
+            .inspect_err(|_| drop(self.components().remove(digest)))?;
+        let description = loaded.description.clone();
+        tracing::info!(component = %digest, framework = %description.name, version = %description.version, "loaded a scheduler");
+        *residence = match kept.and_then(|it| Some((it, loaded.pin.take()?))) {
+            Some((content, pin)) => Residence::OnDisk {
+                content: Arc::clone(content),
+                limits: limits.clone(),
+                description: description.clone(),
+                _pin: pin,
+            },
+            None => Residence::InMemory(Arc::new(loaded)),
+        };
+        // Another caller's failure may have removed the slot meanwhile.
+        self.components().insert(digest.clone(), Arc::clone(&place));
+        Ok(description)
     }
 
     fn load_component(
@@ -198,7 +240,7 @@ impl WasmHost {
         drop(claim);
         let code = component::link(&self.engine, &compiled)?;
         Ok(LoadedScheduler {
-            _pin: self.cache.pin(digest),
+            pin: self.cache.pin(digest),
             ..self.described(code, limits)?
         })
     }
@@ -214,7 +256,7 @@ impl WasmHost {
     ) -> Result<Description, ComponentLoadError> {
         let loaded = self.described(Code::Native(native), &Limits::default())?;
         let description = loaded.description.clone();
-        let place = Arc::new(Mutex::new(Some(Arc::new(loaded))));
+        let place = Arc::new(Mutex::new(Residence::InMemory(Arc::new(loaded))));
         self.components().insert(digest.clone(), place);
         Ok(description)
     }
@@ -245,7 +287,7 @@ impl WasmHost {
             limits: limits.clone(),
             description,
             validators: Mutex::default(),
-            _pin: None,
+            pin: None,
         })
     }
 
@@ -391,26 +433,16 @@ impl SchedulerHost for WasmHost {
         component: &[u8],
         limits: &Limits,
     ) -> Result<Description, ComponentLoadError> {
-        let place = self.slot(digest);
-        // Held while compiling, so that concurrent loads of the same component share the result.
-        let mut content = place.lock().unwrap_or_else(PoisonError::into_inner);
-        if let Some(loaded) = content.as_ref() {
-            return Ok(loaded.description.clone());
-        }
-        match self.load_component(digest, component, limits) {
-            Ok(loaded) => {
-                let description = loaded.description.clone();
-                tracing::info!(component = %digest, framework = %description.name, version = %description.version, "loaded a scheduler");
-                *content = Some(Arc::new(loaded));
-                // Another caller's failure may have removed the slot meanwhile.
-                self.components().insert(digest.clone(), Arc::clone(&place));
-                Ok(description)
-            }
-            Err(failure) => {
-                self.components().remove(digest);
-                Err(failure)
-            }
-        }
+        self.install(digest, component, limits, None)
+    }
+
+    fn load_on_demand(
+        &self,
+        digest: &Digest,
+        component: SharedBytes,
+        limits: &Limits,
+    ) -> Result<Description, ComponentLoadError> {
+        self.install(digest, (*component).as_ref(), limits, Some(&component))
     }
 
     /// The compiled code stays in the disk cache.
@@ -489,6 +521,21 @@ impl SchedulerHost for WasmHost {
             self.usage.add(request, &used, began.elapsed());
         }
         outcome
+    }
+
+    fn standby(
+        &self,
+        request: &TurnRequest,
+    ) -> Result<(TurnOutcome, Box<dyn StandbyInstance>), TurnError> {
+        let loaded = self.loaded(&request.component, "turn")?;
+        let mut instance = self.restored(&loaded, request, false)?;
+        let outcome = instance.turn(request, self.turn)?;
+        let standby = Standby {
+            seats: Arc::clone(&self.seats),
+            seat: request.seat.clone(),
+            warm: WarmInstance::new(instance, request, &outcome),
+        };
+        Ok((outcome, Box::new(standby)))
     }
 
     fn record(&self, seat: &SeatId, format: Option<RecordingFormat>) -> bool {

@@ -1,10 +1,10 @@
 //! An LRU cache of warm instances, one per seat.
 
 use std::collections::BTreeMap;
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use kelson_model::id::Digest;
-use kelson_scheduler_api::SeatId;
+use kelson_scheduler_api::{SeatId, StandbyInstance};
 
 use crate::instance::WarmInstance;
 
@@ -128,6 +128,19 @@ impl Slots {
             })
             .min()?;
         self.by_seat.remove(&oldest.1)
+    }
+}
+
+/// An instance that is not yet in the cache.
+pub(crate) struct Standby {
+    pub(crate) seats: Arc<Seats>,
+    pub(crate) seat: SeatId,
+    pub(crate) warm: WarmInstance,
+}
+
+impl StandbyInstance for Standby {
+    fn activate(self: Box<Self>) {
+        self.seats.lease(&self.seat).keep(self.warm);
     }
 }
 

@@ -10,6 +10,7 @@ use kelson_scheduler_api::SeatId;
 use kelson_state::{RowKey, SeatTombstone, State};
 
 use super::memory::RoundMemory;
+use super::standby::StandbyPoint;
 use crate::per_agent::per_agent_objects;
 use crate::view::workload_row;
 
@@ -17,8 +18,11 @@ use crate::view::workload_row;
 /// because their deletions are no longer known.
 pub(super) fn collect_changes(state: &State, memory: &mut RoundMemory) -> Vec<SeatId> {
     let Some(since) = memory.scanned else {
-        resume_from_cursors(state, memory);
-        return Vec::new();
+        let standbys = std::mem::take(&mut memory.standbys).into_iter();
+        let (valid, stale): (BTreeMap<_, _>, _) =
+            standbys.partition(|(seat, point)| point.is_valid(state, seat));
+        resume_from_cursors(state, memory, &valid);
+        return stale.into_keys().collect();
     };
     let mut skipping = Vec::new();
     let mut note_seat = |seat: &SeatId| {
@@ -128,11 +132,17 @@ fn hidden_workloads_changed(state: &State, memory: &mut RoundMemory, seat: &Seat
 }
 
 /// Initialises a new leader's memory with the changes after each seat's cursor and the common one.
-/// No seat has an instance yet, so none can remember deleted rows.
-fn resume_from_cursors(state: &State, memory: &mut RoundMemory) {
+/// A standby instance also gets those since it was restored. No other seat has an instance yet, so
+/// none can remember deleted rows.
+fn resume_from_cursors(
+    state: &State,
+    memory: &mut RoundMemory,
+    standbys: &BTreeMap<SeatId, StandbyPoint>,
+) {
     let mut oldest = state.index;
     for (id, seat) in &state.seats {
         let seen = seat.cursor.max(state.common_cursor);
+        let seen = standbys.get(id).map_or(seen, |it| seen.min(it.cursor));
         oldest = oldest.min(seen);
         memory.mark_dirty(id);
         let known = memory.seat(id);

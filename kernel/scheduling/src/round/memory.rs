@@ -18,6 +18,7 @@ use super::demand_grace::DemandGrace;
 use super::rate_limit::{FullTurns, TurnRateLimiter};
 use super::refused::{LastRefusals, Refused};
 use super::stall::is_stalled;
+use super::standby::StandbyPoint;
 use crate::allocator::{CapacityIndex, DemandCursors, Precedence};
 use crate::fairness::InFlightUsage;
 use crate::view::Changes;
@@ -64,6 +65,8 @@ pub struct RoundMemory {
     without_component: BTreeSet<SeatId>,
     /// Disables rate limiting, for callers that bound the rounds themselves.
     pub(super) is_unpaced: bool,
+    /// Until the first round: the seats that already have an instance.
+    pub(super) standbys: BTreeMap<SeatId, StandbyPoint>,
 }
 
 /// Seats by the entry up to which they have seen all changes.
@@ -188,6 +191,14 @@ impl RoundMemory {
     pub fn unpaced() -> Self {
         Self {
             is_unpaced: true,
+            ..Self::default()
+        }
+    }
+
+    /// The memory of a new leader whose host has activated these standby instances.
+    pub fn with_standbys(standbys: impl IntoIterator<Item = (SeatId, StandbyPoint)>) -> Self {
+        Self {
+            standbys: standbys.into_iter().collect(),
             ..Self::default()
         }
     }

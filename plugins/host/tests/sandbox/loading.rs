@@ -310,3 +310,17 @@ fn a_reason_of_any_length_is_cut() {
     let fault = host.load(digest, content, &Limits::default()).unwrap_err();
     assert_eq!(fault, ComponentLoadError::NotAComponent("x".repeat(1000)));
 }
+
+#[test]
+fn a_component_loaded_on_demand_is_read_from_the_cache_at_its_first_call() {
+    let folder = tempfile::tempdir().unwrap();
+    let (host, (digest, content)) = (again(folder.path()), probe());
+    let content = std::sync::Arc::new(content.clone());
+    host.load_on_demand(digest, content, &Limits::default())
+        .unwrap();
+    // Only a load notices the damage, and repairs it.
+    let sum = compiled(folder.path(), "sum").remove(0);
+    fs::write(&sum, "damaged").unwrap();
+    host.turn(&request("")).unwrap();
+    assert_ne!(fs::read(&sum).unwrap(), b"damaged");
+}

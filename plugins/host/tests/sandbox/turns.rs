@@ -680,3 +680,16 @@ fn who_does_not_know_how_to_validate_has_no_objection_and_no_answer_is_a_fault()
     let why = "the answer to validate cannot be read";
     assert!(garbage.contains(why), "{garbage}");
 }
+
+#[test]
+fn an_activated_standby_instance_needs_no_restore() {
+    for (is_activated, restores) in [(true, 0), (false, 1)] {
+        let bench = Bench::new();
+        let (_, standby) = bench.host.standby(&request("")).unwrap();
+        if is_activated {
+            standby.activate();
+        }
+        bench.host.turn(&request("")).unwrap();
+        assert_eq!(bench.host.usage()[0].1.restores, restores);
+    }
+}

@@ -2,7 +2,7 @@
 
 use kelson_model::object::{Health, RolloutState};
 use kelson_scheduler_api::Op;
-use kelson_scheduling::round::{PlannedTurn, RoundMemory, overlooked_seats};
+use kelson_scheduling::round::{PlannedTurn, RoundMemory, overlooked_seats, plan_standby};
 
 use crate::leader::{Leader, trapped};
 use crate::support::world::{alone, seat, service_in, spec, through_snapshot};
@@ -111,4 +111,28 @@ fn what_a_turn_was_shown_that_has_not_ended_well_is_not_lost_with_its_leader() {
         assert_eq!(again.request.seat, seat("a"));
         assert_eq!(again.request.changed, turn.request.changed);
     }
+}
+
+#[test]
+fn a_standby_instance_gets_what_the_old_leader_delivered_since_and_is_stale_after_a_commit() {
+    let mut leader = two();
+    let standbys = ["a", "b"].map(|it| {
+        let (_, point) = plan_standby(&leader.world.state, &seat(it)).unwrap();
+        (seat(it), point)
+    });
+    let api = leader.world.serve(&service_in("a", "api"), spec("a", 1));
+    let turn = leader.one();
+    leader.nothing(&turn);
+    serve(&mut leader, "b", "second");
+    let turn = leader.one();
+    answer(&mut leader, &turn);
+    fail_over(&mut leader);
+    assert!(is_at_rest(&mut leader));
+
+    leader.memory = RoundMemory::with_standbys(standbys);
+    let round = leader.plan();
+    assert_eq!(round.stale_instances, [seat("b")]);
+    assert_eq!(round.turns.len(), 1);
+    let shown = &round.turns[0].request.changed.workloads;
+    assert_eq!((shown.len(), shown[0].id), (1, api));
 }
