@@ -3,6 +3,7 @@
 use std::collections::{HashSet, VecDeque};
 use std::future::Future;
 
+use tokio::runtime::Handle;
 use tokio::task::{self, AbortHandle, JoinSet};
 use tokio::time::{Instant, sleep_until, timeout};
 
@@ -15,6 +16,8 @@ use crate::listener::ListenerLimits;
 #[derive(Debug)]
 pub(crate) struct HandshakeSet<T> {
     limits: ListenerLimits,
+    /// Where they run; by default, on the caller's runtime.
+    pub(crate) runtime: Option<Handle>,
     work: JoinSet<Option<T>>,
     /// Running handshakes, oldest first. It may include finished ones.
     ages: VecDeque<(Instant, AbortHandle)>,
@@ -26,6 +29,7 @@ impl<T: Send + 'static> HandshakeSet<T> {
     pub(crate) fn new(limits: ListenerLimits) -> Self {
         Self {
             limits,
+            runtime: None,
             work: JoinSet::new(),
             ages: VecDeque::new(),
             evicted: HashSet::new(),
@@ -40,13 +44,15 @@ impl<T: Send + 'static> HandshakeSet<T> {
     /// Starts a handshake, which yields `None` on timeout.
     pub(crate) fn spawn(&mut self, work: impl Future<Output = Option<T>> + Send + 'static) {
         let limit = self.limits.handshake;
-        let work = self.work.spawn(async move {
+        let work = async move {
             let outcome = timeout(limit, work).await;
             outcome.unwrap_or_else(|_| {
                 tracing::debug!("a TLS handshake timed out");
                 None
             })
-        });
+        };
+        let runtime = self.runtime.get_or_insert_with(Handle::current);
+        let work = self.work.spawn_on(work, runtime);
         self.ages.push_back((Instant::now(), work));
         while self.ages.front().is_some_and(|(_, one)| one.is_finished()) {
             self.ages.pop_front();

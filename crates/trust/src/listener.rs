@@ -10,7 +10,8 @@ use kelson_model::time::WallTime;
 use rustls::server::Accepted;
 use socket2::{SockRef, TcpKeepalive};
 use tokio::net::{TcpListener, TcpStream};
-use tokio::sync::mpsc;
+use tokio::runtime::Handle;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
 use tokio::time::sleep;
 use tokio_rustls::{Accept, StartHandshake, TlsAcceptor};
 
@@ -27,6 +28,9 @@ const ACCEPT_BACKOFF: Duration = Duration::from_millis(100);
 const EXPIRY_MARGIN: Duration = Duration::from_secs(60);
 /// The longest sleep, since the wall clock may be stepped.
 const MAX_SLEEP: Duration = Duration::from_secs(3600);
+/// Maximum handshakes that wait for a processor before their key exchange. Further clients wait to
+/// be accepted, so that those that have begun finish before they are evicted.
+const MAX_STARTING: usize = 4;
 /// Closes the connection to a vanished peer after two minutes.
 const KEEP_ALIVE: TcpKeepalive = TcpKeepalive::new()
     .with_time(Duration::from_secs(60))
@@ -97,6 +101,8 @@ pub struct Listener {
     tls: Option<ServerTls>,
     unauthenticated: Arc<ConnectionLimiter>,
     handshakes: HandshakeSet<(Connection, Peer)>,
+    /// See [`MAX_STARTING`].
+    starting: Arc<Semaphore>,
 }
 
 /// Where its connections come from.
@@ -158,7 +164,18 @@ impl Listener {
             tls,
             unauthenticated: Arc::new(ConnectionLimiter::new(limits.unauthenticated)),
             handshakes: HandshakeSet::new(limits),
+            starting: Arc::new(Semaphore::new(MAX_STARTING)),
         }
+    }
+
+    /// Whether it serves TLS.
+    pub fn is_secure(&self) -> bool {
+        self.tls.is_some()
+    }
+
+    /// Runs handshakes on this runtime, so that a burst of them delays no established connection.
+    pub fn run_handshakes_on(&mut self, runtime: Handle) {
+        self.handshakes.runtime = Some(runtime);
     }
 
     /// The local address.
@@ -176,12 +193,16 @@ impl Listener {
     pub async fn accept(&mut self) -> (Connection, Peer) {
         loop {
             let is_full = self.handshakes.is_full();
-            let arrived = tokio::select! {
+            let next = async {
+                let permit = Arc::clone(&self.starting).acquire_owned().await;
+                (permit.ok(), self.source.next().await)
+            };
+            let (permit, arrived) = tokio::select! {
                 over = self.handshakes.next() => match over {
                     Some(accepted) => return accepted,
                     None => continue,
                 },
-                arrived = self.source.next(), if !is_full => arrived,
+                arrived = next, if !is_full => arrived,
             };
             match (arrived, &self.tls) {
                 (Some(Incoming::New(stream, address)), None) => {
@@ -193,29 +214,32 @@ impl Listener {
                     return (Connection::plain(stream), peer);
                 }
                 (Some(Incoming::New(stream, address)), Some(tls)) => {
-                    let tls = tls.clone();
-                    let handshake = TlsAcceptor::from(tls.current()).accept(stream);
-                    self.begin(handshake, address, tls);
+                    let start = |tls: &ServerTls| TlsAcceptor::from(tls.current()).accept(stream);
+                    self.begin(start, permit, address, tls.clone());
                 }
                 (Some(Incoming::AfterHello(hello, stream, address)), Some(tls)) => {
-                    let tls = tls.clone();
-                    let handshake = StartHandshake::from_parts(*hello, stream);
-                    let handshake = handshake.into_stream(tls.current());
-                    self.begin(handshake, address, tls);
+                    let hello = StartHandshake::from_parts(*hello, stream);
+                    let start = |tls: &ServerTls| hello.into_stream(tls.current());
+                    self.begin(start, permit, address, tls.clone());
                 }
                 (Some(Incoming::AfterHello(..)), None) | (None, _) => {}
             }
         }
     }
 
-    fn begin(&mut self, handshake: Accept<TcpStream>, address: SocketAddr, tls: ServerTls) {
+    fn begin(
+        &mut self,
+        start: impl FnOnce(&ServerTls) -> Accept<TcpStream> + Send + 'static,
+        permit: Option<OwnedSemaphorePermit>,
+        address: SocketAddr,
+        tls: ServerTls,
+    ) {
         let unauthenticated = Arc::clone(&self.unauthenticated);
-        self.handshakes.spawn(finish_handshake(
-            handshake,
-            address,
-            tls,
-            Some(unauthenticated),
-        ));
+        self.handshakes.spawn(async move {
+            let handshake = start(&tls);
+            drop(permit);
+            finish_handshake(handshake, address, tls, Some(unauthenticated)).await
+        });
     }
 }
 

@@ -2,11 +2,12 @@
 //!
 //! *Guarantees:* a stalled stream does not block others on its connection, unless dozens stall.
 //! Shutdown stops accepting and drains open connections. Members are accepted regardless of client
-//! load. A connection that never authenticates, or has lost all permissions, is closed within 30
-//! seconds.
+//! load, and TLS handshakes run apart from requests and heartbeats. A connection that never
+//! authenticates, or has lost all permissions, is closed within 30 seconds.
 
 use std::convert::Infallible;
 use std::future::Future;
+use std::io;
 use std::pin::pin;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
@@ -18,6 +19,7 @@ use hyper::service::{Service as _, service_fn};
 use hyper_util::rt::{TokioExecutor, TokioIo};
 use hyper_util::server::conn::auto::Builder;
 use hyper_util::service::TowerToHyperService;
+use kelson_kernel_runtime::executor::DedicatedRuntime;
 use kelson_model::access::Role;
 use kelson_model::id::MemberId;
 use kelson_state::authz::Known;
@@ -89,7 +91,14 @@ pub(super) async fn serve(
     mut listener: Listener,
     router: Router,
     shutdown: impl Future<Output = ()>,
-) {
+) -> io::Result<()> {
+    let handshakes = listener
+        .is_secure()
+        .then(|| DedicatedRuntime::start("kelson-tls"));
+    let handshakes = handshakes.transpose()?;
+    if let Some(runtime) = &handshakes {
+        listener.run_handshakes_on(runtime.handle().clone());
+    }
     // Each connection holds a receiver, which both signals the shutdown and lets it be awaited.
     let (shutdown_tx, shutdown_rx) = watch::channel(false);
     let mut shutdown = pin!(shutdown);
@@ -104,6 +113,7 @@ pub(super) async fn serve(
     drop((listener, shutdown_rx));
     shutdown_tx.send_replace(true);
     shutdown_tx.closed().await;
+    Ok(())
 }
 
 async fn serve_connection(

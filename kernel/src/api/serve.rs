@@ -112,8 +112,7 @@ pub async fn serve_with_ui(
             access_control::authorize_request,
         ))
         .layer(from_fn_with_state(metrics, count_response));
-    connections::serve(listener, router, shutdown).await;
-    Ok(())
+    connections::serve(listener, router, shutdown).await
 }
 
 /// Counts a response when its headers are ready.
