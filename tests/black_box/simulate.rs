@@ -226,6 +226,9 @@ fn agents_of_one_member_spread_over_those_that_join_and_none_is_missed_meanwhile
     })
     .unwrap();
     assert_eq!(agents(&cli, "ready"), 120);
+    let url = format!("https://{}/metrics", members.address(0).unwrap());
+    let page = client.get(&url, DEADLINE).unwrap().body;
+    assert!(page.contains("kelson.v1.Discovery/"), "{page}");
     let events = cli.json(&["events", "-A"]).unwrap().to_string();
     assert!(events.contains("AgentAttached") && !events.contains("AgentUnreachable"));
 }

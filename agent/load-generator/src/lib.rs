@@ -6,8 +6,9 @@
 //!
 //! Read `plan.rs` (the number and kinds of agents), `script.rs` (their behaviour), then `fleet.rs`.
 //! `enrol.rs` joins *racks*, groups of agents that share a connection, which `rack.rs` maintains.
-//! `transport.rs` carries the messages, `session.rs` runs one agent's session, `tasks.rs` simulates
-//! its tasks, and `metrics.rs` collects the results.
+//! `transport.rs` carries the messages, `session.rs` runs one agent's session and
+//! `side_streams.rs` its other calls, `tasks.rs` simulates its tasks, and `metrics.rs` collects the
+//! results.
 
 mod enrol;
 mod error;
@@ -18,6 +19,7 @@ mod plan;
 mod rack;
 mod script;
 mod session;
+mod side_streams;
 mod tasks;
 mod transport;
 

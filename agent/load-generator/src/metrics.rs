@@ -17,6 +17,10 @@ pub struct FleetMetrics {
     refused: AtomicU64,
     /// Leases that expired before renewal.
     lapsed: AtomicU64,
+    /// Batches received on discovery streams.
+    discovered: AtomicU64,
+    /// Discovery streams and configuration polls that failed during a session.
+    failed_streams: AtomicU64,
     /// The longest message with assignments, in bytes.
     longest: AtomicU64,
     tasks: Tasks,
@@ -78,6 +82,8 @@ impl FleetMetrics {
             agents: (0..agents).map(|_| AgentTimes::default()).collect(),
             refused: AtomicU64::new(0),
             lapsed: AtomicU64::new(0),
+            discovered: AtomicU64::new(0),
+            failed_streams: AtomicU64::new(0),
             longest: AtomicU64::new(0),
             tasks: Tasks::default(),
             running: Mutex::default(),
@@ -124,6 +130,26 @@ impl FleetMetrics {
 
     pub(crate) fn refused(&self) {
         self.refused.fetch_add(1, Ordering::Relaxed);
+    }
+
+    pub(crate) fn discovered(&self) {
+        self.discovered.fetch_add(1, Ordering::Relaxed);
+    }
+
+    pub(crate) fn stream_failed(&self) {
+        self.failed_streams.fetch_add(1, Ordering::Relaxed);
+    }
+
+    /// The number of batches received on discovery streams.
+    #[must_use]
+    pub fn discovery_batches(&self) -> u64 {
+        self.discovered.load(Ordering::Relaxed)
+    }
+
+    /// The number of discovery streams and configuration polls that failed during a session.
+    #[must_use]
+    pub fn failed_streams(&self) -> u64 {
+        self.failed_streams.load(Ordering::Relaxed)
     }
 
     /// Records the size of an assignment message.

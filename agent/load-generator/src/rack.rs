@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use kelson_model::id::AgentId;
 use kelson_proto::v1;
 use kelson_trust::{Address, Dialer};
 use tokio::sync::{Semaphore, mpsc, watch};
@@ -20,6 +21,8 @@ use crate::transport::SessionTransport;
 const BACKOFF_MS: (u64, u64) = (100, 5000);
 /// The time allowed for connecting.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
+/// A TLS handshake costs this process about as much as this many attaches.
+const ATTACHES_PER_HANDSHAKE: u32 = 8;
 /// The keep-alive interval and timeout.
 const KEEP_ALIVE: Duration = Duration::from_secs(5);
 /// The flow-control windows of a stream and of the connection.
@@ -30,6 +33,9 @@ const WINDOWS: (u32, u32) = (1 << 20, 64 << 20);
 pub(crate) struct RackConnection {
     pub(crate) number: u64,
     pub(crate) transport: SessionTransport,
+    pub(crate) channel: Channel,
+    /// The agent whose certificate it presents; 0 without TLS.
+    pub(crate) speaker: AgentId,
     /// The heartbeat phase of its agents, in thousandths of the interval. They beat together, as
     /// behind a relay, but not with other racks.
     pub(crate) phase: u32,
@@ -52,6 +58,9 @@ pub(crate) struct Rack {
     reports: mpsc::Receiver<(u64, ConnectionReport)>,
     seed: u64,
     agents: usize,
+    speaker: AgentId,
+    /// Shared with the sessions that attach.
+    attaching: Arc<Semaphore>,
 }
 
 impl Rack {
@@ -67,6 +76,7 @@ impl Rack {
         work: &mut JoinSet<()>,
     ) {
         let agents = joined.agents.len();
+        let speaker = joined.agents.first().map_or(AgentId(0), |(_, id)| *id);
         let (report, reports) = mpsc::channel(agents.max(1));
         let dialer = match agents > 1 {
             true => joined.dialer.coalescing(),
@@ -84,6 +94,8 @@ impl Rack {
             connections,
             reports,
             agents,
+            speaker,
+            attaching: Arc::clone(attaching),
             seed: u64::try_from(number).unwrap_or_default(),
         };
         work.spawn(rack.run());
@@ -97,15 +109,18 @@ impl Rack {
         while self.connections.receiver_count() > 0 {
             let begun = Instant::now();
             if next.is_none() {
+                let _place = self.attaching.acquire_many(ATTACHES_PER_HANDSHAKE).await;
                 next = connect(self.dialer.clone()).await.ok();
             }
             if let Some(channel) = next.take() {
                 number += 1;
                 let phase = u32::try_from(self.random_below(1000)).unwrap_or_default();
-                let (transport, carry) = SessionTransport::over(channel, self.agents > 1);
+                let (transport, carry) = SessionTransport::over(channel.clone(), self.agents > 1);
                 self.connections.send_replace(Some(RackConnection {
                     number,
                     transport,
+                    channel,
+                    speaker: self.speaker,
                     phase,
                 }));
                 next = tokio::select! {

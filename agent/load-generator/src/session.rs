@@ -12,6 +12,7 @@ use kelson_proto::v1::kernel_message::Message as Down;
 use kelson_proto::{session_end, v1};
 use prost::Message as _;
 use tokio::sync::{Semaphore, mpsc, watch};
+use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 use tokio_stream::StreamExt;
 use tokio_stream::wrappers::WatchStream;
@@ -20,6 +21,7 @@ use crate::metrics::FleetMetrics;
 use crate::plan::Plan;
 use crate::rack::{ConnectionReport, RackConnection};
 use crate::script::{AgentScript, Script};
+use crate::side_streams;
 use crate::tasks::SimulatedTasks;
 use crate::transport::{Delay, until};
 
@@ -27,6 +29,8 @@ use crate::transport::{Delay, until};
 const ATTACH_TIMEOUT: Duration = Duration::from_secs(10);
 /// The delay before attaching again on the same connection.
 const REATTACH_DELAY: Duration = Duration::from_millis(100);
+/// A real agent repeats its health report every 20 s.
+const BEATS_PER_HEALTH_REPORT: u64 = 8;
 
 /// The commands for all agents of a fleet.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
@@ -250,7 +254,7 @@ impl SimulatedAgent {
             Some(_) | None => return Err(SessionExit::Member),
         };
         self.agent = AgentId(attached.agent);
-        self.cluster = attached.cluster;
+        self.cluster.clone_from(&attached.cluster);
         self.metrics.attached(self.place, self.agent);
         self.work.resend_unacknowledged();
         let lease = Duration::from_millis(attached.lease_ms);
@@ -263,6 +267,13 @@ impl SimulatedAgent {
         let mut control = WatchStream::new(self.control.clone());
         let mut desired = *self.control.borrow();
         let mut has_left = false;
+        let owns_certificate = [self.agent, AgentId(0)].contains(&connection.speaker);
+        let (metrics, offered) = (Arc::clone(&self.metrics), attached.clone());
+        // A task of its own, so that the session's messages do not poll it. It ends with the set.
+        let mut side_streams = JoinSet::new();
+        side_streams.spawn(async move {
+            side_streams::run(connection.channel, &offered, owns_certificate, &metrics).await
+        });
         loop {
             if desired.restarts > self.restarts {
                 self.restart(desired.restarts);
@@ -289,6 +300,10 @@ impl SimulatedAgent {
                     number += 1;
                     open.push_back((number, Instant::now()));
                     wire.send(Up::Heartbeat(v1::Heartbeat { number }));
+                    // Members that offer the configuration also take health reports.
+                    if number % BEATS_PER_HEALTH_REPORT == 0 && attached.config_version.is_some() {
+                        wire.send(Up::Health(v1::NodeHealth::default()));
+                    }
                     continue;
                 }
                 () = until(due) => {

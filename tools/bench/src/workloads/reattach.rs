@@ -161,6 +161,8 @@ fn run(options: Options, plan: Plan, rounds: usize) -> Result<Found> {
             "attachesAfterEachKill": moved,
             "leasesThatLapsed": tally.lapsed,
             "leasesThatLapsedWhileJoining": lapsed_while_joining,
+            "discoveryBatches": fleet.board().discovery_batches(),
+            "failedSideStreams": fleet.board().failed_streams(),
             "attachesThatWereRefused": tally.refused,
         }),
         name,
