@@ -318,6 +318,37 @@ impl Client {
         self.stream("/v1/watch", &query).await
     }
 
+    /// Like [`Client::watch`] from the start, with further parameters that an older member may not
+    /// know. It is then asked without them.
+    ///
+    /// # Errors
+    /// As [`Client::get`].
+    pub async fn watch_filtered(
+        &self,
+        kinds: &str,
+        limit: Option<&Namespace>,
+        filter: (&str, &str),
+    ) -> Result<ByteStream, ClientError> {
+        let mut query = vec![("kinds", kinds), filter];
+        query.extend(limit.map(|namespace| ("namespace", namespace.as_str())));
+        match self.stream("/v1/watch", &query).await {
+            Err(error) if error.is_unsupported() => self.watch(kinds, limit, None).await,
+            outcome => outcome,
+        }
+    }
+
+    /// Opens a watch for [`ByteStream::changed`], without downloading the rows.
+    ///
+    /// # Errors
+    /// As [`Client::get`].
+    pub async fn changes(
+        &self,
+        kinds: &str,
+        limit: Option<&Namespace>,
+    ) -> Result<ByteStream, ClientError> {
+        self.watch_filtered(kinds, limit, ("rows", "false")).await
+    }
+
     /// The error for a stream that the server has closed.
     pub fn stream_closed(&self) -> ClientError {
         ClientError::new(

@@ -209,8 +209,8 @@ impl v1::kernel_server::Kernel for ClientService {
         };
         let wanted = watch::WatchFilter {
             kinds: request.kinds,
-            namespace: None,
             is_brief: request.brief,
+            ..watch::WatchFilter::default()
         };
         let opened = watch::open_watch(&self.kernel, wanted, token).await;
         let opened = opened.map_err(|error| Status::unavailable(error.to_string()))?;

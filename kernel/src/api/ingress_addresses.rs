@@ -14,19 +14,20 @@ use kelson_state::object::Object;
 use kelson_state::record::Agent;
 use kelson_state::{RowKey, State};
 use serde::Serialize;
+use serde_json::value::RawValue;
 
 /// An object as cluster-wide watchers get it, such as the reconciler and `kelson plan`.
 #[derive(Serialize)]
 #[serde(rename_all = "camelCase")]
-pub(super) struct ReconcilerRow {
+pub(super) struct ReconcilerRow<'a> {
     #[serde(flatten)]
-    row: ObjectRow,
+    row: ObjectRow<&'a RawValue>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     ingress_addresses: Vec<Vec<IpAddr>>,
 }
 
-impl ReconcilerRow {
-    pub(super) fn new(state: &State, object: &Object) -> Self {
+impl<'a> ReconcilerRow<'a> {
+    pub(super) fn new(state: &State, object: &'a Object) -> Self {
         let addresses = state.route(object).map(|route| {
             let pool = route.ingress_pool.as_ref();
             let agents = state

@@ -19,9 +19,10 @@ use kelson_scheduling::round::RoundMemory;
 use kelson_state::object::Object;
 use kelson_state::record::{Agent, Drain, Framework, HeldDevice, Seat, Volume};
 use kelson_state::{State, report};
+use serde_json::value::RawValue;
 
 /// An object as watchers get it.
-pub(crate) fn object_row(state: &State, object: &Object) -> ObjectRow {
+pub(crate) fn object_row<'a>(state: &State, object: &'a Object) -> ObjectRow<&'a RawValue> {
     let status = report::object_status(state, object);
     let former = object.lifecycle.previous_key(&object.key);
     ObjectRow {
@@ -29,7 +30,8 @@ pub(crate) fn object_row(state: &State, object: &Object) -> ObjectRow {
         labels: object.labels.clone(),
         lifecycle: object.lifecycle.clone(),
         origin: object.origin.clone(),
-        spec: object.spec.clone(),
+        // It is canonical JSON, so it is copied without building a tree.
+        spec: serde_json::from_str(object.spec.text()).unwrap_or(RawValue::NULL),
         generation: object.generation,
         revision: object.revision.clone(),
         source: object.source.clone(),

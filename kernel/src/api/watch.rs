@@ -107,6 +107,10 @@ pub(crate) struct WatchFilter {
     pub(crate) kinds: Vec<String>,
     /// Restricts the watch to this namespace and the sources and frameworks that serve it.
     pub(crate) namespace: Option<Namespace>,
+    /// Restricts objects and tasks to those of the objects with this name.
+    pub(crate) name: Option<String>,
+    /// Sends empty batches, for a client that only needs to know when to read again.
+    pub(crate) omits_rows: bool,
     /// Sends only what drift detection needs: tasks in slots with a manually stopped task, and
     /// object changes beyond status counts and messages.
     pub(crate) is_brief: bool,
@@ -120,6 +124,15 @@ impl WatchFilter {
     /// Whether a row is sent. A deleted task's namespace is unknown, but its ID alone reveals
     /// nothing.
     fn matches(&self, state: &State, key: &RowKey) -> bool {
+        if let Some(name) = &self.name {
+            let is_other = |it: &ObjectKey| it.name != *name;
+            let task = |id: &TaskId| state.tasks.get(*id).is_some_and(|it| is_other(it.object()));
+            if matches!(key, RowKey::Object(it) if is_other(it))
+                || matches!(key, RowKey::Task(id) if task(id))
+            {
+                return false;
+            }
+        }
         let Some(wanted) = &self.namespace else {
             return self.has(kind_of(key));
         };
@@ -210,13 +223,18 @@ async fn run_watch(
         };
         let (mut restart, mut keys): (bool, Vec<RowKey>) = match known {
             Some(keys) => (false, keys),
-            None => (true, all_keys(&state)),
+            None => (true, all_keys(&state, &wanted)),
         };
         add_frameworks(&state, &mut untried, &mut keys);
         let routes = (wanted.is_brief && !restart && wanted.namespace.is_none())
             .then(|| changed_routes(before.as_ref(), &state, &keys));
         keys.retain(|key| wanted.matches(&state, key));
         let has_changes = !keys.is_empty();
+        let omitted = if wanted.omits_rows {
+            std::mem::take(&mut keys).len()
+        } else {
+            0
+        };
         if let Some(before) = before.as_ref().filter(|_| !restart) {
             keys.retain(|key| !is_unchanged(before, &state, key));
         }
@@ -249,7 +267,7 @@ async fn run_watch(
         }
         // After clearing its cache, the watcher must not resume from its old token on any member.
         let token = if restart { 0 } else { seen.0 };
-        let mut sent = 0;
+        let mut sent = omitted;
         while let Some(batch) = next {
             sent += batch.len();
             next = next_batch(&mut rows);
@@ -401,15 +419,39 @@ fn next_batch(rows: &mut Peekable<impl Iterator<Item = WatchRow>>) -> Option<Vec
     Some(batch)
 }
 
-fn all_keys(state: &State) -> Vec<RowKey> {
+/// The rows of a full transfer, and perhaps others that the filter rejects.
+fn all_keys(state: &State, wanted: &WatchFilter) -> Vec<RowKey> {
+    if wanted.omits_rows {
+        return Vec::new();
+    }
+    let (objects, tasks): (Vec<ObjectKey>, Vec<TaskId>) = match &wanted.name {
+        Some(name) => {
+            let objects = state.objects_named(name, wanted.namespace.as_ref());
+            let tasks = BTreeSet::from_iter(state.tasks_named(name).map(|it| it.id()));
+            let objects = objects.iter().map(|it| it.key.clone());
+            (objects.collect(), tasks.into_iter().collect())
+        }
+        None => (
+            state
+                .objects
+                .keys()
+                .take_while(|_| wanted.has("object"))
+                .cloned()
+                .collect(),
+            state
+                .tasks
+                .ids()
+                .take_while(|_| wanted.has("task"))
+                .collect(),
+        ),
+    };
     let sources = state.sources.keys().cloned();
     let frameworks = state.frameworks.keys().cloned();
-    let objects = state.objects.keys().cloned();
     (sources.map(|name| RowKey::Source(Arc::new(name))))
         .chain(frameworks.map(|key| RowKey::Framework(Arc::new(key))))
         .chain(state.agents.keys().copied().map(RowKey::Agent))
-        .chain(objects.map(|key| RowKey::Object(Arc::new(key))))
-        .chain(state.tasks.ids().map(RowKey::Task))
+        .chain(objects.into_iter().map(|key| RowKey::Object(Arc::new(key))))
+        .chain(tasks.into_iter().map(RowKey::Task))
         .chain([RowKey::Drift])
         .chain(
             state
@@ -569,6 +611,29 @@ mod tests {
             assert!(!batch.restart);
         }
         assert_eq!(batch.index, state.index.0);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_watch_without_rows_signals_only_matching_changes() {
+        for (kind, signals) in [("event", true), ("task", false)] {
+            let mut state = State::default();
+            write(&mut state, 2 * 500);
+            let (shown, view) = watch::channel(state.clone());
+            let (sender, mut batches) = mpsc::channel(MAX_QUEUED_BATCHES);
+            let wanted = WatchFilter {
+                kinds: vec![kind.to_owned()],
+                omits_rows: true,
+                ..WatchFilter::default()
+            };
+            tokio::spawn(run_watch(view, wanted, 0, sender));
+            let first = batches.recv().await.unwrap();
+            assert!(first.current && first.rows.is_empty());
+            write(&mut state, 1);
+            shown.send_replace(state.clone());
+            let next = tokio::time::timeout(Duration::from_secs(1), batches.recv()).await;
+            let next = next.ok().flatten().map(|it| (it.index, it.rows.len()));
+            assert_eq!(next, signals.then_some((state.index.0, 0)));
+        }
     }
 
     #[test]

@@ -186,7 +186,12 @@ impl Mirror {
     fn put(&mut self, row: &Row, now: Option<WallTime>) -> Result<Changes, RowError> {
         let json = row.json.as_deref();
         match row.kind {
-            RowKind::Object => Ok(self.put_object(&row.key, json.map(rows::object).transpose()?)),
+            RowKind::Object => {
+                let known = self.object_keys.get(&row.key);
+                let known = known.and_then(|it| self.objects.get(it)).map(|it| &it.spec);
+                let object = json.map(|it| rows::object(it, known)).transpose()?;
+                Ok(self.put_object(&row.key, object))
+            }
             RowKind::Task => self.put_task(&row.key, json, now),
             RowKind::Source => {
                 let record = json.map(serde_json::from_str::<SourceRecord>).transpose()?;

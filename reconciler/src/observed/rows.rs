@@ -7,9 +7,11 @@ use std::sync::Arc;
 use kelson_model::id::{AgentId, ParseIdError, TaskId};
 use kelson_model::object::{Health, RolloutState, Sync};
 use kelson_model::report::{TaskRow, gating_health};
+use kelson_model::spec::Spec;
 use kelson_model::task::Exit;
 use kelson_model::view::ObjectRow;
 use kelson_reconciler_core::observed::{ObservedObject, ObservedTask};
+use serde_json::value::RawValue;
 
 /// A row could not be read.
 #[derive(Debug, thiserror::Error)]
@@ -25,9 +27,14 @@ pub enum RowError {
     Slot(String),
 }
 
-/// Decodes an object, and whether it is terminating.
-pub(crate) fn object(json: &str) -> Result<(ObservedObject, bool), RowError> {
-    let mut row: ObjectRow = serde_json::from_str(json)?;
+/// Decodes an object, and whether it is terminating. Most rows differ only in their status, so a
+/// specification with the text of `known` is not parsed.
+pub(crate) fn object(json: &str, known: Option<&Spec>) -> Result<(ObservedObject, bool), RowError> {
+    let mut row: ObjectRow<&RawValue> = serde_json::from_str(json)?;
+    let mut spec = match known.filter(|it| it.text() == row.spec.get()) {
+        Some(known) => known.clone(),
+        None => serde_json::from_str(row.spec.get())?,
+    };
     // A user's rollback is planned like an automatic one: git's specification is accepted but has
     // failed. So it is not applied again, its dependents wait, and its revision is not promoted.
     let is_rolled_back = row.rejected_spec.is_some();
@@ -35,14 +42,14 @@ pub(crate) fn object(json: &str) -> Result<(ObservedObject, bool), RowError> {
         row.health = Health::Degraded;
         match &mut row.by_hand {
             Some(edits) => Arc::make_mut(edits).accepted = rejected,
-            None => row.spec = rejected,
+            None => spec = rejected,
         }
     }
     // A rollout that waits for a user has not yet shown whether it is healthy.
     let is_complete = row
         .rollout
         .is_some_and(|it| it.state == RolloutState::Complete);
-    let is_requested = || row.spec.pointer("/suspend").is_some_and(|it| it == true);
+    let is_requested = || spec.pointer("/suspend").is_some_and(|it| it == true);
     let health = match row.health {
         Health::Suspended if !is_complete && !is_requested() => Health::Progressing,
         health => gating_health(&row.key.kind, health, row.reason.as_deref()),
@@ -58,7 +65,7 @@ pub(crate) fn object(json: &str) -> Result<(ObservedObject, bool), RowError> {
         key: row.key,
         labels: row.labels,
         lifecycle: row.lifecycle,
-        spec: row.spec,
+        spec,
         generation: row.generation,
         good_generation: row.good_generation,
         origin: row.origin,
@@ -134,7 +141,11 @@ mod tests {
             "quarantine":{"generation":4,"reason":"it failed"},"health":"Degraded","rollout":{"state":"rolledBack"},
             "changedBy":{"actor":"alice","via":"cli"},"changedAt":5,"isRemoved":false,"isNew":"whatever",
             "byHand":{"accepted":{"instances":2},"fields":[{"path":"/spec/instances","by":{"actor":"alice","via":"cli"},"at":5}]}}"#;
-        let (read, is_leaving) = object(json).unwrap();
+        let (read, is_leaving) = object(json, None).unwrap();
+        let (again, _) = object(json, Some(&read.spec)).unwrap();
+        assert!(again.spec.ptr_eq(&read.spec));
+        let (changed, _) = object(json, Some(&Spec::default())).unwrap();
+        assert_eq!(changed.spec, read.spec);
         assert!(!is_leaving);
         assert_eq!(read.key.to_string(), "Service shop/web");
         assert!(read.quarantined);
@@ -146,11 +157,11 @@ mod tests {
             ("Service", Health::Degraded),
             ("Framework", Health::Healthy),
         ] {
-            let (read, _) = object(&isolated.replace("Service", kind)).unwrap();
+            let (read, _) = object(&isolated.replace("Service", kind), None).unwrap();
             assert_eq!(read.health, health);
         }
         let going = json.replace(r#""isRemoved":false"#, r#""isRemoved":true"#);
-        assert!(object(&going).unwrap().1);
+        assert!(object(&going, None).unwrap().1);
     }
 
     #[test]

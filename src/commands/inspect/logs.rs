@@ -203,9 +203,8 @@ async fn follow_object(
     key: &ObjectKey,
     first: Vec<TaskRow>,
 ) -> Result<()> {
-    let mut rows = client
-        .watch(WATCHED_KINDS, Some(&key.namespace), None)
-        .await?;
+    let watch = || client.watch_filtered(WATCHED_KINDS, Some(&key.namespace), ("name", &key.name));
+    let mut rows = watch().await?;
     let (mut retry, mut broken) = (OutageRetry::default(), None);
     let mut followed: BTreeSet<String> = BTreeSet::new();
     let mut reads = FuturesUnordered::new();
@@ -239,10 +238,7 @@ async fn follow_object(
         }
         while let Some(failure) = broken.take() {
             retry.backoff(failure.into()).await?;
-            match client
-                .watch(WATCHED_KINDS, Some(&key.namespace), None)
-                .await
-            {
+            match watch().await {
                 Ok(again) => rows = again,
                 Err(failure) => broken = Some(failure),
             }

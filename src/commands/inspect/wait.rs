@@ -15,6 +15,7 @@ use kelson_model::code::Code;
 use kelson_model::id::Revision;
 use kelson_model::object::{Namespace, ObjectKey};
 use kelson_model::quantity::Millis;
+use kelson_model::reason::KeptReason;
 use kelson_model::report::{ObjectStatus, Standing, StatusReport};
 use kelson_model::view::WaitResult;
 use kelson_reconciler::source::{GitSource, Tip};
@@ -26,7 +27,7 @@ use self::sources::SourceSelector;
 use self::verdict::{Verdict, WaitCondition, Wanted, has_nothing_to_await, rolled_back};
 use crate::commands::gitops::source::resolve_name;
 use crate::commands::manifests::local::resolve_revision;
-use crate::commands::options::lists::status;
+use crate::commands::options::lists::{status, status_named, status_sample};
 use crate::commands::options::target::Target;
 use crate::connect::{OutageRetry, local_dev_at};
 use crate::context::Context;
@@ -251,10 +252,31 @@ async fn watch_with_retry(
     }
 }
 
-/// Fetches the status, of one namespace if access is limited. A framework in another namespace may
-/// be about to provide an unhandled kind, so that state is not final then.
-async fn fetch_status(client: &Client, limit: Option<&Namespace>) -> Result<StatusReport, Failure> {
-    let mut report = status(client, limit).await?;
+/// Whether a verdict may depend on other objects than the awaited one: on a framework that is
+/// loading, or on those that hold it.
+fn involves_frameworks(report: &StatusReport) -> bool {
+    let mut kept = report.sources.iter().flat_map(|it| &it.kept);
+    let mut objects = report.objects.iter();
+    kept.any(|it| it.reason == KeptReason::FrameworkHeld)
+        || objects.any(|it| it.standing == Some(Standing::Unhandled))
+}
+
+/// Fetches the status, of one namespace if access is limited, and of one name where that is enough.
+/// A framework in another namespace may be about to provide an unhandled kind, so that state is not
+/// final under limited access.
+async fn fetch_status(
+    client: &Client,
+    limit: Option<&Namespace>,
+    name: Option<&str>,
+) -> Result<StatusReport, Failure> {
+    let named = match name {
+        Some(name) => Some(status_named(client, limit, name).await?),
+        None => None,
+    };
+    let mut report = match named.filter(|it| !involves_frameworks(it)) {
+        Some(named) => named,
+        None => status(client, limit).await?,
+    };
     if limit.is_some() {
         for object in &mut report.objects {
             object.standing = object.standing.filter(|it| *it != Standing::Unhandled);
@@ -271,16 +293,19 @@ async fn watch_until_final(
     retry: &mut OutageRetry,
 ) -> Result<StatusReport> {
     const WATCHED_KINDS: &str = "object,task,source,framework";
-    let (mut changes, limit) = match client.watch(WATCHED_KINDS, None, None).await {
+    let (mut changes, limit) = match client.changes(WATCHED_KINDS, None).await {
         // A user with access to only one namespace watches that one.
         Err(failure)
             if failure.code == Some(Code::Denied.into()) && condition.namespace.is_some() =>
         {
             let limit = condition.namespace.as_ref();
-            (client.watch(WATCHED_KINDS, limit, None).await?, limit)
+            (client.changes(WATCHED_KINDS, limit).await?, limit)
         }
         all => (all?, None),
     };
+    // A source's name is also resolved against the objects that declare sources.
+    let target = condition.target.filter(|_| sources.named.is_none());
+    let name = target.map(|it| it.name.as_str());
     let mut held_since: Option<Instant> = None;
     loop {
         // A held framework is re-evaluated even without a change.
@@ -295,7 +320,7 @@ async fn watch_until_final(
             break;
         }
         retry.reset();
-        let mut report = fetch_status(client, limit).await?;
+        let mut report = fetch_status(client, limit, name).await?;
         let verdict = sources.evaluate(&mut report, condition)?;
         if !matches!(verdict, Verdict::FrameworkHeld(..)) {
             held_since = None;
@@ -315,6 +340,12 @@ async fn watch_until_final(
             }
             Verdict::Satisfied => return Ok(report),
             Verdict::Pending(why) => {
+                if name.is_some() && missing_object_hint(&report, condition)?.is_some() {
+                    let others = status_sample(client, limit).await?.objects.into_iter();
+                    let others = others.filter(|it| Some(&*it.name) != name);
+                    report.objects.retain(|it| Some(&*it.name) == name);
+                    report.objects.extend(others);
+                }
                 let why = missing_object_hint(&report, condition)?.unwrap_or(why);
                 let branch = other_branch_hint(&report, condition, sources.repository);
                 waiting.set_reason(format!("{why}{}", branch.unwrap_or_default()));

@@ -41,6 +41,20 @@ pub(crate) async fn status_named(
     Ok(report)
 }
 
+/// Enough objects to suggest one for a misspelled name, at a bounded cost.
+///
+/// # Errors
+/// As [`status`].
+pub(crate) async fn status_sample(
+    client: &Client,
+    limit: Option<&Namespace>,
+) -> Result<StatusReport, Failure> {
+    let filters = [("limit", "1000")];
+    Ok(client
+        .get_filtered("/v1/status", &scope(limit), &filters)
+        .await?)
+}
+
 /// The statuses of the sources.
 ///
 /// # Errors

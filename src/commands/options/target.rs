@@ -15,7 +15,7 @@ use kelson_model::route::ROUTE;
 use kelson_model::volume::VOLUME;
 use kelson_reconciler_core::manifest::nearest;
 
-use super::lists::{TaskFilter, keys, status, status_named};
+use super::lists::{TaskFilter, keys, status_named, status_sample};
 use crate::context::Context;
 use crate::exit::{Exit, Failure};
 
@@ -186,7 +186,7 @@ impl Target {
         Err(self.not_found(limit, &keys).into())
     }
 
-    /// The objects of this name if one matches. Otherwise all, from which an error suggests one.
+    /// The objects of this name if one matches. Otherwise also others, for an error to suggest.
     ///
     /// # Errors
     /// The kernel is unreachable or rejects the request.
@@ -195,11 +195,12 @@ impl Target {
         client: &Client,
         limit: Option<&Namespace>,
     ) -> Result<Vec<ObjectKey>> {
-        let named = keys(&status_named(client, limit, &self.name).await?)?;
-        match named.iter().any(|key| self.matches(&key.kind, &key.name)) {
-            true => Ok(named),
-            false => keys(&status(client, limit).await?),
+        let mut found = keys(&status_named(client, limit, &self.name).await?)?;
+        if !found.iter().any(|key| self.matches(&key.kind, &key.name)) {
+            let others = keys(&status_sample(client, limit).await?)?.into_iter();
+            found.extend(others.filter(|key| key.name != self.name));
         }
+        Ok(found)
     }
 
     /// The not-found error, with suggestions from `keys`.

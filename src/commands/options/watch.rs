@@ -54,7 +54,7 @@ impl WatchFlag {
         loop {
             let listening = async {
                 // Start the watch before the first read, so that no change is missed.
-                let mut changes = client.watch(WATCHED_KINDS, limit, None).await?;
+                let mut changes = client.changes(WATCHED_KINDS, limit).await?;
                 loop {
                     let mut changed = pin!(changes.changed());
                     let is_open = loop {

@@ -69,7 +69,7 @@ pub struct QuarantineView {
 /// An object in a watch stream.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
-pub struct ObjectRow {
+pub struct ObjectRow<S = Spec> {
     /// Its key.
     pub key: ObjectKey,
     /// `metadata.labels`.
@@ -82,7 +82,7 @@ pub struct ObjectRow {
     #[serde(default)]
     pub origin: Option<Origin>,
     /// The current specification, including manual changes.
-    pub spec: Spec,
+    pub spec: S,
     /// Increases with each change of the specification.
     #[serde(default)]
     pub generation: u64,

@@ -108,6 +108,8 @@ pub(crate) async fn watch_rows(Shared(kernel): Shared<Kernel>, params: QueryPara
     let wanted = watch::WatchFilter {
         kinds,
         namespace,
+        name: params.name,
+        omits_rows: params.rows == Some(false),
         is_brief: false,
     };
     let opened = watch::open_watch(&kernel, wanted, token).await;

@@ -215,7 +215,7 @@ impl<'a> AgentAdmin<'a> {
     /// Waits until nothing runs on an agent any more.
     async fn wait_until_empty(&self, id: AgentId) -> Result<()> {
         // Start the watch before the first read, so that no change is missed.
-        let mut changes = self.client.watch("agent,task", None, None).await?;
+        let mut changes = self.client.changes("agent,task", None).await?;
         let _progress = Progress::start(&format!("Draining {id}"));
         let mut last_reported = None;
         while changes.changed().await? {

@@ -17,7 +17,7 @@ const SMALL: usize = 10_000;
 const TASKS_PER_SERVICE: usize = 100;
 const NAMESPACES: usize = 10;
 /// `tsk_1` is the task of the Service `one`.
-const ONE_OBJECT: [&str; 15] = [
+const ONE_OBJECT: [&str; 16] = [
     "tasks one",
     "status one",
     "get one",
@@ -33,6 +33,7 @@ const ONE_OBJECT: [&str; 15] = [
     "timeline one",
     "top one",
     "rollout status one",
+    "wait one",
 ];
 const LISTS: [&str; 9] = [
     "status -A",
