@@ -26,6 +26,7 @@ const ALL: &[(&str, Benchmark)] = &[
     ("languages", super::languages::main),
     ("launch", super::launch::main),
     ("log", super::log::main),
+    ("longevity", super::longevity::main),
     ("memory", super::memory::main),
     ("mixed", super::mixed::main),
     ("network", super::network::main),

@@ -23,6 +23,7 @@ mod languages;
 mod launch;
 mod log;
 mod log_shipping;
+mod longevity;
 mod memory;
 mod mixed;
 mod network;

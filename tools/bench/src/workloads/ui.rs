@@ -16,7 +16,6 @@ use serde::Deserialize;
 use crate::{Cluster, Measure, Options, Report, Series, Tenant, cpu_time_of, peak_memory};
 
 const NAMESPACES: usize = 20;
-const TASKS_PER_SERVICE: u64 = 10;
 /// One scheduling sample spans at least two refreshes of every tab.
 const REVISIONS: usize = 96;
 const REVISION_PAUSE: Duration = Duration::from_millis(120);
@@ -38,9 +37,10 @@ pub(super) fn main() -> Result<()> {
     let sizes = [
         ("agents", 5_000, 200),
         ("services", 10_000, 200),
+        ("tasks", 100_000, 2_000),
         ("repeats", 6, 1),
     ];
-    let (options, [agents, services, repeats]) = Options::with_sizes(sizes)?;
+    let (options, [agents, services, tasks, repeats]) = Options::with_sizes(sizes)?;
     let ui = programs::workspace()?.join("ui");
     ensure!(
         ui.join("node_modules").is_dir(),
@@ -54,12 +54,12 @@ pub(super) fn main() -> Result<()> {
             ..Plan::new(agents, 20)
         },
     )?;
-    let mut objects = Vec::new();
+    let (mut objects, each) = (Vec::new(), tasks.div_ceil(services.max(1)) as u64);
     for number in 0..NAMESPACES {
         let (name, services) = (format!("team-{number}"), services.div_ceil(NAMESPACES));
-        objects.extend(Tenant::new(&name, services, TASKS_PER_SERVICE)?.objects());
+        objects.extend(Tenant::new(&name, services, each)?.objects());
     }
-    let (services, tasks) = (objects.len(), objects.len() as u64 * TASKS_PER_SERVICE);
+    let (services, tasks) = (objects.len(), objects.len() as u64 * each);
     cluster.place(&objects, tasks)?;
     cluster.rest(options)?;
 
