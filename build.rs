@@ -1,4 +1,5 @@
-//! Lists the committed web UI bundle for `src/processes/web_ui.rs`, so a build needs no Node.js.
+//! Lists the committed web UI bundle for `src/processes/web_ui.rs`, so a build needs no Node.js,
+//! and links the binary at a fixed address.
 
 use std::path::{Path, PathBuf};
 use std::{env, fs, io};
@@ -7,6 +8,12 @@ const BUNDLE: &str = "ui/generated";
 
 fn main() -> Result<(), Box<dyn std::error::Error>> {
     println!("cargo::rerun-if-changed={BUNDLE}");
+    // Otherwise each process relocates its own copy of the constants, 4 MB, which also takes a
+    // third of a command's start. Libraries, the heap and stacks keep their random addresses.
+    let is_static = env::var("CARGO_CFG_TARGET_FEATURE").is_ok_and(|it| it.contains("crt-static"));
+    if env::var("CARGO_CFG_TARGET_ENV")? == "gnu" && !is_static {
+        println!("cargo::rustc-link-arg-bin=kelson=-no-pie");
+    }
     let mut files = Vec::new();
     collect(Path::new(BUNDLE), &mut files)
         .map_err(|error| format!("cannot list {BUNDLE}: {error}"))?;

@@ -18,7 +18,7 @@ jobs:
     runs-on: ${{ matrix.runner }}
     # Debian 12: its glibc, 2.36, is the oldest that the binary is sure to run on.
     container: rust:1-bookworm
-    timeout-minutes: 120
+    timeout-minutes: 240
     steps:
       - uses: actions/checkout@v4
         with:
@@ -30,7 +30,7 @@ jobs:
       - run: cargo xtask dist --no-sdks
       - name: Check that the tag names the binary's version
         if: github.ref_type == 'tag'
-        run: test "$(target/release/kelson --version)" = "kelson ${GITHUB_REF_NAME#v}"
+        run: test "$(target/optimized/dist/kelson --version)" = "kelson ${GITHUB_REF_NAME#v}"
       - uses: actions/upload-artifact@v4
         with:
           name: ${{ matrix.runner }}

@@ -67,7 +67,7 @@ impl Report {
             revision: revision(),
             is_quick: options.is_quick,
             is_optimised: kelson_testkit::programs::folder()
-                .is_ok_and(|it| it.ends_with("release")),
+                .is_ok_and(|it| it.ends_with("dist") || it.ends_with("release")),
             machine: Machine::here(),
             peak_memory: None,
             measures: Vec::new(),

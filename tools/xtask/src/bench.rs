@@ -1,4 +1,4 @@
-//! `cargo xtask bench`: runs one benchmark in a release build. Each writes `NAME.json` and
+//! `cargo xtask bench`: runs one benchmark in a `dist` build. Each writes `NAME.json` and
 //! `NAME.svg` to `tools/bench/results`.
 
 use std::path::Path;
@@ -33,18 +33,13 @@ pub(crate) fn run(root: &Path, args: &[&str]) -> Result<()> {
         crate::packages::ensure_all(root)?;
     }
     // Together, so that both are made from the same dependencies, and nothing is built twice.
-    let mut build = shell::cargo();
-    build.args(["build", "--release", "--package", "kelson"]);
-    build.args(["--package", "kelson-bench"]);
-    shell::run(root, &mut build)?;
-    let target = std::env::var_os("CARGO_TARGET_DIR")
-        .map_or_else(|| root.join("target"), |given| root.join(given));
-    let mut command = Command::new(target.join("release/kelson-bench"));
+    let programs = crate::dist::build_optimized(root, &["kelson", "kelson-bench"])?;
+    let mut command = Command::new(programs.join("kelson-bench"));
     command.arg(name).args(rest);
     shell::run(root, &mut command)
 }
 
-/// Reads the names from the source folder, so that listing them needs no release build.
+/// Reads the names from the source folder, so that listing them needs no build.
 fn workloads(root: &Path) -> Result<Vec<String>> {
     let mut names = Vec::new();
     for entry in std::fs::read_dir(root.join("tools/bench/src/workloads"))? {

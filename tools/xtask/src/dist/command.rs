@@ -1,7 +1,7 @@
 //! Reads the flags of `cargo xtask dist`, and builds the packages that they select.
 
 use std::fs;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result, bail};
 
@@ -9,10 +9,24 @@ use super::output::write_checksums;
 use super::{archives, sdks};
 use crate::shell;
 
+fn target_dir(root: &Path) -> PathBuf {
+    std::env::var_os("CARGO_TARGET_DIR").map_or_else(|| root.join("target"), |it| root.join(it))
+}
+
+/// Builds packages with the `dist` profile, and returns the folder of their programs.
+pub(crate) fn build_optimized(root: &Path, packages: &[&str]) -> Result<PathBuf> {
+    // Cargo would otherwise build in `target/dist`, which holds only the packages.
+    let target = target_dir(root).join("optimized");
+    let mut build = shell::cargo();
+    build.args(["build", "--locked", "--profile=dist", "--target-dir"]);
+    build.arg(&target);
+    build.args(packages.iter().map(|it| format!("--package={it}")));
+    shell::run(root, &mut build)?;
+    Ok(target.join("dist"))
+}
+
 /// Replaces `target/dist` with the selected packages and their checksums.
 pub(crate) fn run(root: &Path, args: &[&str]) -> Result<()> {
-    let target = std::env::var_os("CARGO_TARGET_DIR")
-        .map_or_else(|| root.join("target"), |given| root.join(given));
     let binary = match args {
         ["--sdks"] => None,
         ["--binary", file] | ["--binary", file, "--no-sdks"] | ["--no-sdks", "--binary", file] => {
@@ -20,13 +34,11 @@ pub(crate) fn run(root: &Path, args: &[&str]) -> Result<()> {
         }
         [] | ["--no-sdks"] => {
             crate::setup::ensure_tools(root)?;
-            let build = ["build", "--locked", "--release", "--package", "kelson"];
-            shell::run(root, shell::cargo().args(build))?;
-            Some(target.join("release/kelson"))
+            Some(build_optimized(root, &["kelson"])?.join("kelson"))
         }
         _ => bail!("usage: cargo xtask dist [--binary FILE] [--no-sdks], or dist --sdks"),
     };
-    let output = target.join("dist");
+    let output = target_dir(root).join("dist");
     if output.exists() {
         fs::remove_dir_all(&output)?;
     }

@@ -12,4 +12,4 @@ mod package_tests;
 mod sdk_tests;
 mod sdks;
 
-pub(crate) use command::run;
+pub(crate) use command::{build_optimized, run};
