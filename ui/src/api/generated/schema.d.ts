@@ -7536,6 +7536,8 @@ export interface operations {
             query?: {
                 kinds?: string;
                 namespace?: string;
+                name?: string;
+                rows?: boolean;
                 resume?: number;
                 cluster?: string;
             };
