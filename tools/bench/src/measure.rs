@@ -1,17 +1,17 @@
 //! One figure of a workload: what was measured, how it is spread, what it is held against.
 
-use serde::{Serialize, Serializer};
+use serde::{Deserialize, Serialize, Serializer};
 
 use crate::series::Series;
 
 /// One thing that was measured.
-#[derive(Debug, Clone, PartialEq, Serialize)]
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Measure {
     /// What, in a few words.
     pub name: String,
     /// `ms` unless it says otherwise.
-    pub unit: &'static str,
+    pub unit: String,
     /// How many samples.
     pub samples: usize,
     /// Half of the samples were no more.
@@ -30,7 +30,7 @@ pub struct Measure {
     )]
     pub rate: Option<f64>,
     /// What is aimed at.
-    #[serde(skip_serializing_if = "Vec::is_empty")]
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub goals: Vec<Goal>,
     /// How it compares with the reference of the same run.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -38,20 +38,42 @@ pub struct Measure {
 }
 
 /// What is aimed at. Whoever misses it has failed no test.
-#[derive(Debug, Clone, PartialEq, Serialize)]
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Goal {
-    /// Of which figure: `p50`, `p99`.
-    pub of: &'static str,
-    /// No more than this, in the measure's unit.
-    #[serde(serialize_with = "short")]
-    pub at_most: f64,
+    /// The figure that it bounds.
+    pub of: Figure,
+    /// In the measure's unit, or a ratio.
+    #[serde(flatten)]
+    pub bound: Bound,
     /// Whether it was reached.
     pub is_reached: bool,
 }
 
+/// A figure of a measure.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub enum Figure {
+    /// The median.
+    P50,
+    /// The 99th percentile.
+    P99,
+    /// The median relative to the baseline's.
+    Ratio,
+}
+
+/// An inclusive limit.
+#[derive(Debug, Clone, Copy, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub enum Bound {
+    /// An upper limit.
+    AtMost(#[serde(serialize_with = "short")] f64),
+    /// A lower limit.
+    AtLeast(#[serde(serialize_with = "short")] f64),
+}
+
 /// How many times the reference's median the median is.
-#[derive(Debug, Clone, PartialEq, Serialize)]
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Ratio {
     /// What the reference is.
@@ -74,10 +96,10 @@ impl Measure {
 
     /// Sums up samples of another unit.
     #[must_use]
-    pub fn of_unit(name: impl Into<String>, unit: &'static str, series: &Series) -> Measure {
+    pub fn of_unit(name: impl Into<String>, unit: &str, series: &Series) -> Measure {
         Measure {
             name: name.into(),
-            unit,
+            unit: unit.to_owned(),
             samples: series.values().len(),
             p50: series.p50(),
             p99: series.percentile(99),
@@ -91,15 +113,37 @@ impl Measure {
     /// Adds what is aimed at of `p50`.
     #[must_use]
     pub fn p50_at_most(self, at_most: f64) -> Measure {
-        let is_reached = self.p50 <= at_most;
-        self.goal("p50", at_most, is_reached)
+        self.goal(Figure::P50, Bound::AtMost(at_most))
     }
 
     /// Adds what is aimed at of `p99`.
     #[must_use]
     pub fn p99_at_most(self, at_most: f64) -> Measure {
-        let is_reached = self.p99 <= at_most;
-        self.goal("p99", at_most, is_reached)
+        self.goal(Figure::P99, Bound::AtMost(at_most))
+    }
+
+    /// Adds an upper goal for the ratio that [`Measure::against`] has set, if any.
+    #[must_use]
+    pub fn ratio_at_most(self, at_most: f64) -> Measure {
+        self.goal(Figure::Ratio, Bound::AtMost(at_most))
+    }
+
+    /// Adds a lower goal for the ratio that [`Measure::against`] has set, if any.
+    #[must_use]
+    pub fn ratio_at_least(self, at_least: f64) -> Measure {
+        self.goal(Figure::Ratio, Bound::AtLeast(at_least))
+    }
+
+    /// The median that would just reach the first goal that depends on it.
+    pub(crate) fn median_goal(&self) -> Option<f64> {
+        self.goals.iter().find_map(|goal| {
+            let (Bound::AtMost(bound) | Bound::AtLeast(bound)) = goal.bound;
+            match goal.of {
+                Figure::P50 => Some(bound),
+                Figure::P99 => None,
+                Figure::Ratio => Some(bound * self.p50 / self.ratio.as_ref()?.value),
+            }
+        })
     }
 
     /// Compares it with a reference of the same run and unit.
@@ -112,12 +156,20 @@ impl Measure {
         self
     }
 
-    fn goal(mut self, of: &'static str, at_most: f64, is_reached: bool) -> Measure {
-        self.goals.push(Goal {
+    fn goal(mut self, of: Figure, bound: Bound) -> Measure {
+        let value = match of {
+            Figure::P50 => Some(self.p50),
+            Figure::P99 => Some(self.p99),
+            Figure::Ratio => self.ratio.as_ref().map(|it| it.value),
+        };
+        self.goals.extend(value.map(|value| Goal {
             of,
-            at_most,
-            is_reached,
-        });
+            bound,
+            is_reached: match bound {
+                Bound::AtMost(bound) => value <= bound,
+                Bound::AtLeast(bound) => value >= bound,
+            },
+        }));
         self
     }
 }
@@ -155,9 +207,11 @@ mod tests {
         let measure = of("slow", 12.5)
             .p50_at_most(10.0)
             .p99_at_most(20.0)
-            .against(&of("fast", 2.5));
+            .against(&of("fast", 2.5))
+            .ratio_at_most(4.0)
+            .ratio_at_least(4.0);
         let reached: Vec<bool> = measure.goals.iter().map(|goal| goal.is_reached).collect();
-        assert_eq!(reached, [false, true]);
+        assert_eq!(reached, [false, true, false, true]);
         assert_eq!(measure.ratio.clone().unwrap().value, 5.0);
         assert_eq!(measure.rate, Some(80.0));
         assert_eq!(of("none", 0.0).rate, None);

@@ -74,8 +74,11 @@ impl Placed {
             format!("{name}: time for each task of the first tenth"),
             &one(first),
         );
-        let last = Measure::of(format!("{name}: of the last tenth"), &one(last));
-        let last = last.p50_at_most(first.p50 / 0.9).against(&first);
+        let last = Measure::of(
+            format!("{name}: time for each task of the last tenth"),
+            &one(last),
+        );
+        let last = last.against(&first).ratio_at_most(1.0 / 0.9);
         let cpu = self.cpu.as_secs_f64() * 1e6 / all as f64;
         vec![
             Measure::of(format!("{name}: time for each task"), &one(each)).p50_at_most(goal),

@@ -29,12 +29,11 @@ pub struct Bar {
 
 impl From<&Measure> for Bar {
     fn from(measure: &Measure) -> Bar {
-        let goal = measure.goals.iter().find(|goal| goal.of == "p50");
         Bar {
             label: measure.name.clone(),
             p50: measure.p50,
             p99: measure.p99,
-            goal: goal.map(|goal| goal.at_most),
+            goal: measure.median_goal(),
             is_reference: false,
         }
     }

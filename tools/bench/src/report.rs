@@ -12,7 +12,7 @@ use serde_json::Value;
 
 use crate::disk;
 use crate::machine::Machine;
-use crate::measure::{Measure, rounded};
+use crate::measure::{Bound, Measure, rounded};
 use crate::options::Options;
 use crate::plot::{Bar, Plot};
 
@@ -84,7 +84,8 @@ impl Report {
     }
 
     /// Writes both files, and prints the figures. A run that is quick, or not optimised, leaves the
-    /// results of real ones alone. Where it has used a disk, that is its last reference.
+    /// results of real ones alone; any other also updates the manual's tables. Where it has used a
+    /// disk, that is its last reference.
     ///
     /// # Errors
     /// When they cannot be written.
@@ -118,6 +119,9 @@ impl Report {
             std::fs::write(path, content)
                 .with_context(|| format!("cannot write {}", path.display()))?;
             eprintln!("wrote {}", path.display());
+        }
+        if name == self.workload {
+            crate::tables::update(&programs::workspace()?)?;
         }
         Ok(())
     }
@@ -159,8 +163,11 @@ fn line(measure: &Measure) -> String {
     }
     for goal in &measure.goals {
         let word = if goal.is_reached { "reached" } else { "missed" };
-        let at_most = rounded(goal.at_most);
-        line.push_str(&format!("; goal {} <= {at_most} {word}", goal.of));
+        let (sign, bound) = match goal.bound {
+            Bound::AtMost(bound) => ("<=", rounded(bound)),
+            Bound::AtLeast(bound) => (">=", rounded(bound)),
+        };
+        line.push_str(&format!("; goal {:?} {sign} {bound} {word}", goal.of));
     }
     if let Some(ratio) = &measure.ratio {
         line.push_str(&format!("; {:.2} x {}", ratio.value, ratio.to));

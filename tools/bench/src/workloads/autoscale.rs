@@ -293,7 +293,7 @@ fn compare(
     [ours, theirs]: &[Series; 2],
 ) {
     let reference = Measure::of_unit(format!("{name}: {peer}"), unit, theirs);
-    let measure = Measure::of_unit(name, unit, ours).p50_at_most(goal * reference.p50);
-    report.measures.push(measure.against(&reference));
+    let measure = Measure::of_unit(name, unit, ours).against(&reference);
+    report.measures.push(measure.ratio_at_most(goal));
     report.reference.push(reference);
 }

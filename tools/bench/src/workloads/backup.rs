@@ -101,8 +101,8 @@ pub(super) fn main() -> Result<()> {
     let reference = Measure::of("restic backup", &theirs);
     report.measures.extend([
         Measure::of("kelson backup create", &ours)
-            .p50_at_most(1.15 * reference.p50)
-            .against(&reference),
+            .against(&reference)
+            .ratio_at_most(1.15),
         Measure::of("kelson backup create, unchanged files", &unchanged),
         Measure::of_unit("peak memory", "MiB", &our_memory).p99_at_most(300.0),
     ]);

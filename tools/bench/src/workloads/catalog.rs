@@ -42,6 +42,7 @@ const ALL: &[(&str, Benchmark)] = &[
     ("services", super::services::main),
     ("snapshot", super::snapshot::main),
     ("storm", super::storm::main),
+    ("takeover", super::takeover::main),
     ("task-network", super::task_network::main),
     ("telemetry", super::telemetry::main),
     ("ui", super::ui::main),
@@ -57,9 +58,29 @@ pub fn run(name: &str) -> Result<()> {
     if let Some((_, benchmark)) = ALL.iter().find(|(known, _)| *known == name) {
         return benchmark();
     }
-    let names: Vec<&str> = ALL.iter().map(|(name, _)| *name).collect();
     bail!(
         "unknown benchmark \"{name}\"; choose one of: {}",
-        names.join(", ")
+        names().join(", ")
     )
+}
+
+pub(crate) fn names() -> Vec<&'static str> {
+    ALL.iter().map(|(name, _)| *name).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    #![expect(clippy::unwrap_used, reason = "tests")]
+
+    /// `cargo xtask bench` lists the files.
+    #[test]
+    fn every_file_of_the_directory_is_a_benchmark() {
+        let root = kelson_testkit::programs::workspace().unwrap();
+        for file in std::fs::read_dir(root.join("tools/bench/src/workloads")).unwrap() {
+            let file = file.unwrap().file_name().into_string().unwrap();
+            let name = file.trim_end_matches(".rs").replace('_', "-");
+            let is_known = super::names().contains(&name.as_str());
+            assert!(is_known || name == "mod" || name == "catalog", "{name}");
+        }
+    }
 }

@@ -73,9 +73,8 @@ pub(super) fn main() -> Result<()> {
     let what = format!("three dependent services and a volume; {runs} alternating runs");
     let mut report = Report::new("compose", what, options);
     let theirs = Measure::of("podman-compose up to the first response", &theirs);
-    report
-        .measures
-        .push(Measure::of("init --from to the first response", &ours).against(&theirs));
+    let ours = Measure::of("init --from to the first response", &ours).against(&theirs);
+    report.measures.push(ours.ratio_at_most(0.5));
     report.reference.push(theirs);
     report.publish_times()
 }

@@ -167,7 +167,7 @@ pub(super) fn main() -> Result<()> {
     };
     let reference = "total, with a native scheduler";
     let reference = Measure::of_unit(reference, "µs", &each(natively.of_way()));
-    let all = Measure::of_unit("total", "µs", &each(stages.of_way())).p50_at_most(37.0);
+    let all = Measure::of_unit("CPU time per task", "µs", &each(stages.of_way())).p50_at_most(37.0);
     let more = 100.0 * (all.p50 / reference.p50 - 1.0);
     let more = Series::from_iter([more]);
     report.measures = vec![

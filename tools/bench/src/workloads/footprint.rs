@@ -65,8 +65,8 @@ pub(super) fn main() -> Result<()> {
     );
     let mut report = Report::new("footprint", what, options);
     report.measures = vec![
-        each("a task", with.saturating_sub(without), tasks).p50_at_most(1024.0),
-        each("an agent", attached.saturating_sub(alone), agents),
+        each("memory per task", with.saturating_sub(without), tasks).p50_at_most(1024.0),
+        each("memory per agent", attached.saturating_sub(alone), agents),
     ];
     report.peak_memory = Some(with);
     report.details = json!({"peakWithoutTasksBytes": without});

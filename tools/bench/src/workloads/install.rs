@@ -71,8 +71,8 @@ pub(super) fn main() -> Result<()> {
         let reference = Measure::of(format!("{}: shell script", package.name), &theirs);
         let measure = Measure::of(format!("{}: install to first read", package.name), &ours)
             .p50_at_most(package.goal_seconds * 1e3)
-            .p50_at_most(1.15 * reference.p50);
-        report.measures.push(measure.against(&reference));
+            .against(&reference);
+        report.measures.push(measure.ratio_at_most(1.15));
         report.reference.push(reference);
     }
     report.publish_times()

@@ -15,6 +15,8 @@ use kelson_scheduling::round::{RoundMemory, plan_query, plan_round};
 const SIZES: [(u64, u64); 4] = [(1, 1), (1, 100), (1, 1_000), (5, 1_000)];
 /// Offers of one turn.
 const SHOWN: [u64; 5] = [0, 1, 100, 1_000, 5_000];
+/// The endings of the measures that the manual shows.
+const HEADLINES: [&str; 3] = ["compiled", "accepting 5000 offers", "5000 tasks"];
 /// Rounds after which all tasks must be launched.
 const ROUNDS: usize = 100;
 
@@ -31,7 +33,12 @@ pub(super) fn main() -> Result<()> {
         let own = measure(options, &keeper, samples)?.into_iter().map(named);
         let own: Vec<Measure> = own.collect();
         let both = of_rust.get_or_insert(own.clone()).iter().zip(own);
-        (report.measures).extend(both.map(|(rust, own)| own.against(rust)));
+        for measure in both.map(|(rust, own)| own.against(rust)) {
+            match HEADLINES.iter().any(|it| measure.name.ends_with(it)) {
+                true => report.measures.push(measure),
+                false => report.breakdown.push(measure),
+            }
+        }
     }
     report.publish_times()
 }

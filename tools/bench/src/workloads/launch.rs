@@ -61,13 +61,16 @@ pub(super) fn main() -> Result<()> {
     for (name, peer, goal, [ours, theirs]) in [
         ("start from a cached image", "podman run", 0.5, cached),
         ("pull, unpack and start", "podman run", 1.0, pulled),
-        ("start all processes", "the earlier release", 0.4, burst),
     ] {
         let reference = Measure::of(format!("{name}: {peer}"), &theirs);
-        let measure = Measure::of(name, &ours).p50_at_most(goal * reference.p50);
-        report.measures.push(measure.against(&reference));
+        let measure = Measure::of(name, &ours).against(&reference);
+        report.measures.push(measure.ratio_at_most(goal));
         report.reference.push(reference);
     }
+    let (name, [ours, earlier]) = ("start all processes", burst);
+    report.measures.push(Measure::of(name, &ours));
+    let earlier = Measure::of(format!("{name}: the earlier release"), &earlier);
+    report.reference.push(earlier);
     let shim = Measure::of_unit("PSS of an idle shim", "KiB", &memory);
     report.measures.push(shim.p50_at_most(512.0));
     report.publish_times()

@@ -51,8 +51,7 @@ pub(super) fn main() -> Result<()> {
                 continue;
             }
             if let Some([their_each, their_took, _]) = &etcd {
-                let most = their_each.p50 / times;
-                each = each.p50_at_most(most).against(their_each);
+                each = each.against(their_each).ratio_at_most(1.0 / times);
                 took = took.p99_at_most(their_took.p99).against(their_took);
             }
             report.measures.extend([each, took]);

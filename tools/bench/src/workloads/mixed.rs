@@ -52,7 +52,7 @@ pub(super) fn main() -> Result<()> {
         }
     }
     let wanted: u64 = tenants.iter().map(Tenant::all_tasks).sum();
-    let trial = Trial::place("all", &mut cluster, &tenants)?;
+    let trial = Trial::place("all namespaces", &mut cluster, &tenants)?;
     let what = format!(
         "{wanted} tasks of {} namespaces on {agents} simulated agents, with one connection each; {options}, over TLS; timed from the request to accept the revision; peak memory is the member's",
         tenants.len()

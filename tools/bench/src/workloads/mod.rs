@@ -22,7 +22,6 @@ mod install;
 mod languages;
 mod launch;
 mod log;
-mod log_shipping;
 mod longevity;
 mod memory;
 mod mixed;
@@ -39,10 +38,13 @@ mod recovery;
 mod services;
 mod snapshot;
 mod storm;
+mod takeover;
 mod task_network;
 mod telemetry;
 mod ui;
 mod volume_move;
 mod wasm_tax;
 
+#[cfg(test)]
+pub(crate) use catalog::names;
 pub use catalog::run;

@@ -163,31 +163,40 @@ fn throughput(
             && page(NGINX).is_ok()
             && lookup(COREDNS).and_then(|it| it.address()).is_ok()
     })?;
-    let mut compare = |name: &str, peer: &str, sample: &dyn Fn() -> Result<[f64; 2]>| {
+    let mut compare = |name: &str, peer: &str, goal: f64, sample: &dyn Fn() -> Result<[f64; 2]>| {
         let pairs = (0..runs).map(|_| sample()).collect::<Result<Vec<_>>>()?;
         let peer = Measure::of_unit(peer, "/s", &pairs.iter().map(|[_, it]| *it).collect());
         let ours = Measure::of_unit(name, "/s", &pairs.iter().map(|[it, _]| *it).collect());
-        report.measures.push(ours.against(&peer));
+        let ours = ours.against(&peer);
+        report.measures.push(ours.ratio_at_least(goal));
         report.reference.push(peer);
         anyhow::Ok(())
     };
-    compare("DNS", "CoreDNS", &|| {
+    compare("DNS", "CoreDNS", 2.0, &|| {
         Ok([lookup(DNS)?.rate(LOAD)?, lookup(COREDNS)?.rate(LOAD)?])
     })?;
-    for (name, ours, peer, theirs, connection) in [
-        ("ingress", INGRESS, "Traefik", TRAEFIK, "keep-alive"),
-        ("ingress", INGRESS, "nginx", NGINX, "keep-alive"),
-        ("virtual IP", virtual_ip, "direct", BACKEND, "keep-alive"),
+    for (name, ours, peer, theirs, connection, goal) in [
+        ("ingress", INGRESS, "Traefik", TRAEFIK, "keep-alive", 1.5),
+        ("ingress", INGRESS, "nginx", NGINX, "keep-alive", 1.0),
+        (
+            "virtual IP",
+            virtual_ip,
+            "direct",
+            BACKEND,
+            "keep-alive",
+            0.95,
+        ),
         (
             "virtual IP, new connections",
             virtual_ip,
             "direct, new connections",
             BACKEND,
             "close",
+            0.95,
         ),
     ] {
         let rate = |server| wrk::rate(server, connection, LOAD);
-        compare(name, peer, &|| Ok([rate(ours)?, rate(theirs)?]))?;
+        compare(name, peer, goal, &|| Ok([rate(ours)?, rate(theirs)?]))?;
     }
     Ok(())
 }

@@ -66,7 +66,10 @@ pub(super) fn main() -> Result<()> {
     if let Some(best) = report.reference.last() {
         own = own.against(best);
     }
-    report.measures = vec![own, Measure::of("a run", &times).p50_at_most(10_000.0)];
+    report.measures = vec![
+        own,
+        Measure::of("time per run", &times).p50_at_most(10_000.0),
+    ];
     report.breakdown = vec![Measure::of_unit("gpus idle, each seed", "%", &idle)];
     report.peak_memory = peak_memory(std::process::id());
     let held = rivals

@@ -184,7 +184,7 @@ impl Setup {
         }
         let name = format!("bind {tasks} pods: kube-scheduler");
         let reference = summarize(report, &name, "ms", &theirs);
-        for (members, factor, ours) in [("one member", 100.0, one), ("three members", 50.0, three)]
+        for (members, factor, ours) in [("one member", 200.0, one), ("three members", 50.0, three)]
         {
             let name = format!("run {tasks} tasks, {members}");
             let measure = summarize(report, &name, "ms", &ours);
@@ -227,7 +227,7 @@ fn summarize(
 /// Adds the ratio to the peer, and the goal of beating it by `factor`.
 fn compare(measure: Measure, peer: Option<&Measure>, factor: Option<f64>) -> Measure {
     match (peer, factor) {
-        (Some(peer), Some(factor)) => measure.against(peer).p50_at_most(peer.p50 / factor),
+        (Some(peer), Some(factor)) => measure.against(peer).ratio_at_most(1.0 / factor),
         (Some(peer), None) => measure.against(peer),
         (None, _) => measure,
     }

@@ -86,7 +86,7 @@ pub(super) fn main() -> Result<()> {
     for (number, (large, small)) in large.into_iter().zip(&small).enumerate() {
         let large = large.against(small);
         report.measures.push(match number < ONE_OBJECT.len() {
-            true => large.p50_at_most(2.0 * small.p50),
+            true => large.ratio_at_most(2.0),
             false => large,
         });
     }

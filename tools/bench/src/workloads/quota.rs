@@ -93,7 +93,7 @@ pub(super) fn main() -> Result<()> {
         )
         .p50_at_most(1.0),
     ];
-    report.breakdown = placed.measures("once they may", GOAL);
+    report.breakdown = placed.measures("after the quota is lifted", GOAL);
     report.peak_memory = peak_memory(cluster.pid()?);
     report.details = json!({"roundsUntilTheFirstTaskRuns": rounds, "idle": idle.details});
     report.note(

@@ -31,6 +31,7 @@ struct Found {
     /// From a kill to each agent that had to attach again.
     agents: Series,
     dials: Series,
+    expired_leases: u64,
     peak_memory: Option<u64>,
     details: serde_json::Value,
 }
@@ -56,14 +57,22 @@ pub(super) fn main() -> Result<()> {
         );
         let all = format!("{}: leader failure to all attached", one.name);
         let all = Measure::of(all, &one.kills).p99_at_most(5_000.0);
-        report.measures.push(all.against(&reference));
+        let expired = Series::from_iter([one.expired_leases as f64]);
+        let expired = Measure::of_unit(format!("{}: expired", one.name), "leases", &expired);
+        let measures = [all.against(&reference), expired.p50_at_most(0.0)];
+        report.measures.extend(measures);
         let each = format!("{}: leader failure to each agent's reattachment", one.name);
         report.breakdown.push(Measure::of(each, &one.agents));
         report.reference.push(reference);
     }
     report.peak_memory = found.iter().filter_map(|one| one.peak_memory).max();
     report.details = found.iter().map(|one| one.details.clone()).collect();
-    let bars: Vec<Bar> = report.measures.iter().map(Bar::from).collect();
+    let bars: Vec<Bar> = (report
+        .measures
+        .iter()
+        .filter(|it| it.unit == "ms")
+        .map(Bar::from))
+    .collect();
     let title = format!("reattach: {MEMBERS} members, {rounds} kills");
     let mut plot =
         Plot::new(&title, "ms from the kill; red: goal").bars("all attached", "ms", &bars);
@@ -169,6 +178,7 @@ fn run(options: Options, plan: Plan, rounds: usize) -> Result<Found> {
         kills,
         agents,
         dials,
+        expired_leases: tally.lapsed,
         peak_memory: pids(&members).into_iter().filter_map(peak_memory).max(),
     })
 }

@@ -60,9 +60,8 @@ pub(super) fn main() -> Result<()> {
             theirs.push_value(throughput(from, to, [10, 9, 2, 2].into())?);
         }
         let theirs = Measure::of_unit(format!("VXLAN by hand, {name}"), "Gbit/s", &theirs);
-        report
-            .measures
-            .push(Measure::of_unit(name, "Gbit/s", &ours).against(&theirs));
+        let ours = Measure::of_unit(name, "Gbit/s", &ours).against(&theirs);
+        report.measures.push(ours.ratio_at_least(0.95));
         report.reference.push(theirs);
         anyhow::Ok(())
     };

@@ -61,7 +61,7 @@ pub(super) fn main() -> Result<()> {
     throughput(&mut report, &members, runs)?;
     memory(&mut report, &members, &mut client, tasks)?;
     drop(members);
-    super::log_shipping::measure(options, &mut report)?;
+    crate::log_shipping::measure(options, &mut report)?;
     let bars = |unit| {
         Vec::from_iter(
             report

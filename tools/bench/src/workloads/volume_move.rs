@@ -97,8 +97,8 @@ pub(super) fn main() -> Result<()> {
     let copy = Measure::of("copy, while the task runs", &copy);
     report.measures.extend([
         Measure::of("write pause", &pause)
-            .p50_at_most(0.1 * copy.p50)
-            .against(&copy),
+            .against(&copy)
+            .ratio_at_most(0.1),
         Measure::of("stop and final difference", &switch).against(&copy),
     ]);
     report.reference.push(copy);

@@ -23,7 +23,7 @@ const TARGET: f64 = 0.8;
 
 type Counts = Sender<(usize, Instant)>;
 
-pub(super) fn measure(options: Options, report: &mut Report) -> Result<()> {
+pub(crate) fn measure(options: Options, report: &mut Report) -> Result<()> {
     // Each log stays within one file, which both contenders read.
     let (per_task, runs) = options.pick((100_000, 5), (5000, 1));
     let (members, _repo) = cluster_with_logs(options, per_task)?;
