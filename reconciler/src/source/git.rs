@@ -20,6 +20,9 @@ use super::tree::{TreeCache, list};
 use super::watch::WatchPaths;
 
 const BRANCHES: &str = "refs/heads/";
+/// A libgit2 handle caches every commit and tree that it reads, up to 256 MiB of raw objects, so
+/// the shared one is replaced after this many operations.
+const USES_PER_HANDLE: usize = 2000;
 
 /// The current state of a branch.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -55,6 +58,8 @@ pub struct GitSource {
 
 struct State {
     open: Option<(Identity, Repository)>,
+    /// Operations since the handle was last replaced for its age.
+    uses: usize,
     cache: TreeCache,
     /// The branch has had a commit since this source was opened.
     seen: bool,
@@ -102,6 +107,7 @@ impl GitSource {
         };
         let state = Mutex::new(State {
             open,
+            uses: 0,
             cache: TreeCache::default(),
             seen: false,
         });
@@ -284,7 +290,11 @@ impl GitSource {
                 state.cache = TreeCache::default();
                 state.open = Some((now, reopen(&self.git_dir)?));
             }
-            Some(_) => {}
+            Some(now) if state.uses >= USES_PER_HANDLE => {
+                state.open = Some((now, reopen(&self.git_dir)?));
+                state.uses = 0;
+            }
+            Some(_) => state.uses += 1,
         }
         let Some((_, repository)) = &state.open else {
             return Err(gone());
