@@ -1,11 +1,11 @@
 //! The reverse proxy that serves Routes.
 //!
 //! It reads the agent's catalog and never contacts the kernel. `updater.rs` compiles the catalog
-//! into `table.rs`. `listener.rs` hands each connection to a thread (`workers.rs`). A request passes
-//! `connection.rs`, `request.rs`, `access.rs`, `translate.rs` and `forward.rs`, which picks a task
-//! (`balancer.rs`, `backend_health.rs`) and borrows a connection to it (`pool.rs`). TCP routes are
-//! in `tcp.rs`, and metrics and the access log in `telemetry/`. `dispatch.rs` counts and holds the
-//! requests of autoscaled services.
+//! into `table.rs`. `listener.rs` hands each connection to a thread (`workers.rs`). A request
+//! passes `connection.rs`, `request.rs`, `access.rs`, `translate.rs` and `forward.rs`, which picks
+//! a task (`balancer.rs`, `backend_health.rs`) and borrows a connection to it (`pool.rs`). TCP
+//! routes are in `tcp.rs`, and metrics and the access log in `telemetry/`. `dispatch.rs` counts and
+//! holds the requests of autoscaled services.
 
 mod access;
 mod backend_connection;
