@@ -529,7 +529,7 @@ impl SchedulerHost for WasmHost {
     ) -> Result<(TurnOutcome, Box<dyn StandbyInstance>), TurnError> {
         let loaded = self.loaded(&request.component, "turn")?;
         let mut instance = self.restored(&loaded, request, false)?;
-        let outcome = instance.turn(request, self.turn)?;
+        let outcome = crate::standby::settle(request, |it| instance.turn(it, self.turn))?;
         let standby = Standby {
             seats: Arc::clone(&self.seats),
             seat: request.seat.clone(),

@@ -49,6 +49,7 @@ mod run_fields;
 mod runtime_fields;
 mod sandbox;
 mod seats;
+mod standby;
 mod state;
 mod storage_fields;
 mod tables;

@@ -6,6 +6,8 @@
 use std::collections::BTreeSet;
 
 use kelson_model::object::{DesiredObject, Health, ObjectKey};
+use kelson_scheduler_api::SchedulerHost;
+use kelson_scheduling::round::{is_no_op, plan_standby};
 use kelson_sim_components::Components;
 use kelson_simulator::{Cluster, service};
 use serde_json::json;
@@ -32,6 +34,21 @@ fn services(count: u32) -> Vec<DesiredObject> {
 
 fn key(name: &str) -> ObjectKey {
     ObjectKey::new("Service", "shop".parse().unwrap(), name)
+}
+
+#[test]
+fn a_standby_instance_comes_to_rest_although_its_first_pass_takes_several_turns() {
+    let components = Components::new().unwrap();
+    let mut cluster = cluster(&components, 2, 600);
+    cluster.accept(services(700), Vec::new()).unwrap();
+    cluster.settle().unwrap();
+    let (state, seat) = (&cluster.state, cluster.state.seats.keys().next().unwrap());
+    let (request, _) = plan_standby(state, seat).unwrap();
+    let host: &dyn SchedulerHost = &*components.host;
+    let (outcome, _) = host.standby(&request).unwrap();
+    assert!(is_no_op(state, seat, &outcome, request.now), "{outcome:?}");
+    host.drop_instance(seat);
+    assert!(!host.turn(&request).unwrap().writes.is_empty());
 }
 
 #[test]
