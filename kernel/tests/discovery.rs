@@ -60,17 +60,21 @@ impl Watcher {
         services: Vec<ScopedName>,
         acknowledges: bool,
     ) -> Result<Self, Status> {
-        let (up, requests) = mpsc::channel(4);
-        up.send(request(&Interest::Open {
+        let open = Interest::Open {
             route_version: None,
             services,
             is_ingress: false,
             wants_nodes: false,
+            known_nodes: None,
             reports_load: true,
             acknowledges,
-        }))
-        .await
-        .unwrap();
+        };
+        Self::open_with(address, &open).await
+    }
+
+    async fn open_with(address: &str, open: &Interest) -> Result<Self, Status> {
+        let (up, requests) = mpsc::channel(4);
+        up.send(request(open)).await.unwrap();
         let server = tonic::transport::Endpoint::from_shared(format!("http://{address}")).unwrap();
         let mut client = DiscoveryClient::new(server.connect().await.unwrap());
         let down = client
@@ -230,6 +234,49 @@ async fn a_snapshot_has_resolved_addresses_and_only_changed_endpoints_follow_it(
     assert_eq!(watcher.readiness().await, [(3, true), (4, true)]);
     report(&kernel, 3, v1::TaskState::Failed).await;
     assert_eq!(watcher.readiness().await, [(4, false)]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_reconnecting_proxy_gets_only_the_nodes_that_changed() {
+    let folder = tempfile::tempdir().unwrap();
+    let kernel = support::start(folder.path()).await;
+    let address = support::serve(&kernel).await;
+    let open = |known_nodes| Interest::Open {
+        route_version: None,
+        services: Vec::new(),
+        is_ingress: false,
+        wants_nodes: true,
+        known_nodes,
+        reports_load: true,
+        acknowledges: false,
+    };
+    let nodes = |changes: &[Change]| -> Vec<(u64, u64)> {
+        let each = changes.iter().filter_map(|it| match it {
+            Change::PutNode(node) => Some((node.agent.0, node.digest())),
+            _ => None,
+        });
+        each.collect()
+    };
+    register(&kernel, 1, "10.0.0.1").await;
+    register(&kernel, 2, "10.0.0.2").await;
+    let mut staying = Watcher::open_with(&address, &open(None)).await.unwrap();
+    let [(1, first), (2, second)] = nodes(&staying.snapshot().await)[..] else {
+        unreachable!("the first snapshot has both nodes");
+    };
+    register(&kernel, 3, "10.0.0.3").await;
+
+    let known = open(Some(first ^ second));
+    let mut resumed = Watcher::open_with(&address, &known).await.unwrap();
+    let changes = resumed.snapshot().await;
+    assert!(
+        matches!(&changes[..], [Change::Reset, Change::Synced { .. }, Change::PutNode(node), Change::Network(_)] if node.agent.0 == 3),
+        "{changes:?}"
+    );
+    let unknown = open(Some(first));
+    let mut whole = Watcher::open_with(&address, &unknown).await.unwrap();
+    let changes = whole.snapshot().await;
+    assert_eq!(nodes(&changes).len(), 3);
+    assert!(matches!(changes.last(), Some(Change::Synced { .. })));
 }
 
 #[tokio::test(flavor = "multi_thread")]

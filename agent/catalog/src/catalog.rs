@@ -448,7 +448,8 @@ impl State {
                 Arc::make_mut(&mut staged.contents.network).tunnel =
                     self.contents.network.tunnel.clone()
             }
-            // A stream without node records must not turn encryption off.
+            // The member sends only the changes of the nodes, or is too old to have any, which must
+            // not turn encryption off.
             None => staged.contents.network = Arc::clone(&self.contents.network),
         }
         staged.contents.missing_from(&self.contents, changed);

@@ -45,6 +45,12 @@ impl TaskNetwork {
         self.nodes.values().map(AsRef::as_ref)
     }
 
+    /// Returns what identifies these nodes to a member, once a kernel has sent them.
+    pub fn digest(&self) -> Option<u64> {
+        self.view?;
+        Some(self.nodes().fold(0, |all, node| all ^ node.digest()))
+    }
+
     /// Returns whether the tunnel to a node carries traffic.
     pub fn is_verified(&self, node: &Node) -> bool {
         self.tunnel.verified.contains(&node.address)

@@ -5,14 +5,24 @@ use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 use kelson_model::id::AgentId;
+use tokio::sync::{Semaphore, watch};
 
 use crate::tasks::Counts;
+
+/// Real agents open their streams on processors of their own, and these share two threads.
+const OPENING_STREAMS: usize = 128;
 
 /// The metrics of all agents. Times are microseconds since creation, and 0 means never.
 #[derive(Debug)]
 pub struct FleetMetrics {
     begun: Instant,
     agents: Vec<AgentTimes>,
+    /// The number of agents that have never attached.
+    pub(crate) unattached: watch::Sender<usize>,
+    /// The digest of the node records that the first agent has received.
+    pub(crate) known_nodes: watch::Sender<Option<u64>>,
+    /// Limits the discovery streams that wait for their first batch.
+    pub(crate) opening: Semaphore,
     /// Rejected attach attempts.
     refused: AtomicU64,
     /// Leases that expired before renewal.
@@ -80,6 +90,9 @@ impl FleetMetrics {
         Self {
             begun: Instant::now(),
             agents: (0..agents).map(|_| AgentTimes::default()).collect(),
+            unattached: watch::Sender::new(agents),
+            known_nodes: watch::Sender::new(None),
+            opening: Semaphore::new(OPENING_STREAMS),
             refused: AtomicU64::new(0),
             lapsed: AtomicU64::new(0),
             discovered: AtomicU64::new(0),
@@ -105,7 +118,9 @@ impl FleetMetrics {
         if let Some(times) = self.agents.get(index) {
             times.id.store(id.0, Ordering::Relaxed);
             let now = self.micros(Instant::now());
-            times.attached.store(now, Ordering::Relaxed);
+            if times.attached.swap(now, Ordering::Relaxed) == 0 {
+                self.unattached.send_modify(|it| *it -= 1);
+            }
         }
     }
 

@@ -21,7 +21,7 @@ use crate::metrics::FleetMetrics;
 use crate::plan::Plan;
 use crate::rack::{ConnectionReport, RackConnection};
 use crate::script::{AgentScript, Script};
-use crate::side_streams;
+use crate::side_streams::{self, NodeRecords};
 use crate::tasks::SimulatedTasks;
 use crate::transport::{Delay, until};
 
@@ -59,6 +59,8 @@ pub(crate) struct SimulatedAgent {
     complete: u64,
     cluster: String,
     work: SimulatedTasks,
+    /// Only the first agent has them.
+    nodes: Option<Arc<NodeRecords>>,
     metrics: Arc<FleetMetrics>,
     control: watch::Receiver<FleetControl>,
 }
@@ -103,6 +105,7 @@ impl SimulatedAgent {
             complete: 0,
             cluster: String::new(),
             work: SimulatedTasks::new(plan.script, plan.incarnation),
+            nodes: (place == 0).then(Arc::default),
             metrics,
             control,
         }
@@ -269,10 +272,11 @@ impl SimulatedAgent {
         let mut has_left = false;
         let owns_certificate = [self.agent, AgentId(0)].contains(&connection.speaker);
         let (metrics, offered) = (Arc::clone(&self.metrics), attached.clone());
+        let (channel, nodes) = (connection.channel, self.nodes.clone());
         // A task of its own, so that the session's messages do not poll it. It ends with the set.
         let mut side_streams = JoinSet::new();
         side_streams.spawn(async move {
-            side_streams::run(connection.channel, &offered, owns_certificate, &metrics).await
+            side_streams::run(channel, &offered, owns_certificate, nodes, &metrics).await
         });
         loop {
             if desired.restarts > self.restarts {

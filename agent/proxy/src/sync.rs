@@ -61,6 +61,7 @@ async fn subscribe(
         is_ingress: node.ingress.is_some(),
         acknowledges: true,
         wants_nodes: true,
+        known_nodes: node.catalog.network().digest(),
         reports_load: true,
         route_version: Some(kelson_model::route::EXTENDED_SINCE),
     };

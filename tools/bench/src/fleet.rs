@@ -60,14 +60,16 @@ impl Fleet {
         self.fleet.restart();
     }
 
-    /// Waits until all agents have a lease that was renewed after `since`.
+    /// Waits until all agents have a lease that was renewed after `since`, and have opened their
+    /// first discovery streams.
     ///
     /// # Errors
     /// When that takes too long; with how many have.
     pub fn settle(&self, since: Instant) -> Result<()> {
         wait_for("all agents are attached", PATIENCE, || {
             let tally = self.board().tally(since);
-            Ok(if tally.renewed == tally.agents {
+            let has_discovered = self.board().discovery_batches() >= u64::try_from(tally.agents)?;
+            Ok(if tally.renewed == tally.agents && has_discovered {
                 Look::Found(())
             } else {
                 Look::NotYet(format!("{tally:?}"))

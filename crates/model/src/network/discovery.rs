@@ -306,6 +306,10 @@ pub enum Interest {
         /// Whether it understands [`Change::Network`] and the changes of nodes.
         #[serde(default, skip_serializing_if = "std::ops::Not::not")]
         wants_nodes: bool,
+        /// The XOR of [`Node::digest`] over the records that it holds. A member that knows this set
+        /// leaves the nodes out of the first snapshot, and sends their changes after it.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        known_nodes: Option<u64>,
         /// The newest cluster version whose Route fields it understands; absent: the first ones.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         route_version: Option<u32>,

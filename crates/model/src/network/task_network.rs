@@ -5,6 +5,7 @@ use std::fmt;
 use std::ops::RangeInclusive;
 
 use serde::{Deserialize, Serialize};
+use sha2::{Digest as _, Sha256};
 
 use crate::address_range::AddressRange;
 use crate::agent::PortRange;
@@ -262,6 +263,12 @@ pub struct Node {
 }
 
 impl Node {
+    /// A hash of the record. The XOR of these identifies a set of records.
+    pub fn digest(&self) -> u64 {
+        let hash = Sha256::digest(serde_json::to_vec(self).unwrap_or_default());
+        hash.first_chunk().map_or(0, |it| u64::from_le_bytes(*it))
+    }
+
     /// Its own address on the task network.
     pub fn own_address(&self) -> Option<IpAddr> {
         self.blocks.first().map(|it| it.node_address())

@@ -1,6 +1,6 @@
 //! Runs the indexer while there are subscribers, and wakes those that a change concerns.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::convert::Infallible;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -9,7 +9,7 @@ use futures_util::future::join_all;
 use kelson_kernel_runtime::blocking::blocking;
 use kelson_model::discovery::ScopedName;
 use kelson_model::id::Index;
-use tokio::sync::{Notify, oneshot, watch};
+use tokio::sync::{Notify, Semaphore, oneshot, watch};
 use tokio::task::AbortHandle;
 use tokio::time::{interval, sleep, timeout};
 use tonic::Status;
@@ -17,6 +17,7 @@ use tonic::Status;
 use super::catalog::{Catalog, Dirty};
 use super::indexer::Indexer;
 use super::load::LoadForwarder;
+use super::nodes::Nodes;
 use crate::handle::kernel::Kernel;
 
 /// The least time between two versions of the catalog, which batches the changes of a busy cluster.
@@ -25,6 +26,11 @@ const PACE: Duration = Duration::from_millis(10);
 const CHECK: Duration = Duration::from_secs(5);
 /// How long the first version waits for host names, without which it would lack endpoints.
 const FIRST_LOOKUPS: Duration = Duration::from_secs(10);
+/// How many versions of the node records a reconnecting proxy can resume from.
+const NODE_VERSIONS: usize = 256;
+/// How many streams prepare a batch at the same time. A change can wake all of them, and heartbeats
+/// would otherwise wait behind their work.
+const CONCURRENT_BATCHES: usize = 8;
 
 /// The index of the latest catalog once there is one, or why the hub has stopped.
 type Progress = Result<Option<Index>, Status>;
@@ -35,11 +41,14 @@ pub(super) struct Hub {
     progress: watch::Receiver<Progress>,
     task: AbortHandle,
     pub(super) load: Arc<LoadForwarder>,
+    pub(super) batch_permits: Arc<Semaphore>,
 }
 
 #[derive(Default)]
 struct Registry {
     catalog: Catalog,
+    /// The latest versions of the node records, newest first.
+    node_versions: VecDeque<Nodes>,
     failure: Option<Status>,
     last_id: u64,
     inboxes: BTreeMap<u64, Inbox>,
@@ -84,6 +93,11 @@ impl Registry {
     fn publish(&mut self, catalog: Catalog, dirty: &Dirty) {
         let old = std::mem::replace(&mut self.catalog, catalog);
         let catalog = &self.catalog;
+        if self.node_versions.front().map(|it| it.digest) != Some(catalog.nodes.digest) {
+            self.node_versions.truncate(NODE_VERSIONS - 1);
+            let version = catalog.nodes.without_settings();
+            self.node_versions.push_front(version);
+        }
         if (old.range, old.is_broadcast) != (catalog.range, catalog.is_broadcast) {
             // A slow subscriber may miss the switch and its reversal, and so the changes between.
             for inbox in self.inboxes.values_mut() {
@@ -154,6 +168,7 @@ impl Hub {
             registry,
             progress,
             load,
+            batch_permits: Arc::new(Semaphore::new(CONCURRENT_BATCHES)),
             task: task.abort_handle(),
         }
     }
@@ -166,6 +181,12 @@ impl Hub {
         let mut progress = self.progress.clone();
         let reached = progress.wait_for(|it| !matches!(it, Ok(at) if *at < Some(index)));
         reached.await.map_err(stopped)?.clone().map(drop)
+    }
+
+    /// The recent version of the node records that has a digest.
+    pub(super) fn nodes_with(&self, digest: u64) -> Option<Nodes> {
+        let versions = &lock(&self.registry).node_versions;
+        versions.iter().find(|it| it.digest == digest).cloned()
     }
 
     /// The number of proxies that should have a stream from some member.
@@ -297,7 +318,7 @@ pub(super) async fn current_index(kernel: &Kernel) -> Result<Index, Status> {
 
 /// One subscriber's place in the hub. Dropping it unsubscribes.
 pub(super) struct Registration {
-    hub: Arc<Hub>,
+    pub(super) hub: Arc<Hub>,
     id: u64,
     wake: Arc<Notify>,
     names: BTreeSet<ScopedName>,

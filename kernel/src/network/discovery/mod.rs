@@ -9,7 +9,8 @@
 //!
 //! *Guarantees*: a stream starts behind a read barrier, so it never takes an agent back in time.
 //! Nothing is queued for a slow agent: it gets the latest version of each changed name. A change
-//! costs work only for the subscribers of its name, and nothing runs without subscribers.
+//! costs work only for the subscribers of its name, and nothing runs without subscribers. Every
+//! agent gets all node records once; when it reconnects, it gets only their changes.
 
 mod catalog;
 mod hosts;

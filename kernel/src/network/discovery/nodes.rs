@@ -4,6 +4,7 @@ use std::net::{IpAddr, Ipv4Addr};
 use std::sync::Arc;
 
 use imbl::OrdMap;
+use imbl::ordmap::DiffItem;
 use kelson_model::agent::AgentState;
 use kelson_model::discovery::Change;
 use kelson_model::id::AgentId;
@@ -11,7 +12,6 @@ use kelson_model::task_network::{Block, NetworkSettings, NetworkView, Node, PUBL
 use kelson_state::State;
 use kelson_state::endpoints::{host_of, ip_of};
 
-use super::catalog::changed_keys;
 use super::hosts::Hosts;
 
 /// One version of them. Versions share structure.
@@ -19,6 +19,8 @@ use super::hosts::Hosts;
 pub(super) struct Nodes {
     network: Option<(NetworkSettings, u32)>,
     records: OrdMap<AgentId, Arc<Node>>,
+    /// The XOR of the records' digests.
+    pub(super) digest: u64,
     /// The address of the oldest task, while that is of an earlier range.
     anchor: Option<Ipv4Addr>,
 }
@@ -48,24 +50,34 @@ impl Nodes {
                 keep_own_address(&mut node.blocks, anchor);
             }
             if self.records.get(&id).map(AsRef::as_ref) != new.as_ref() {
-                match new {
+                self.digest ^= new.as_ref().map_or(0, Node::digest);
+                let old = match new {
                     Some(new) => self.records.insert(id, Arc::new(new)),
                     None => self.records.remove(&id),
                 };
+                self.digest ^= old.map_or(0, |it| it.digest());
                 has_changed = true;
             }
         }
         has_changed
     }
 
+    /// This version for a proxy that holds its records, and possibly other settings.
+    pub(super) fn without_settings(&self) -> Self {
+        Self {
+            network: None,
+            ..self.clone()
+        }
+    }
+
     /// Appends the changes that turn `old` into this version, for the proxy of an agent.
     pub(super) fn changes_since(&self, old: &Self, agent: AgentId, changes: &mut Vec<Change>) {
-        changes.extend(changed_keys(&old.records, &self.records).map(
-            |id| match self.records.get(id) {
-                Some(node) => Change::PutNode(Node::clone(node)),
-                None => Change::RemoveNode(*id),
-            },
-        ));
+        changes.extend(old.records.diff(&self.records).map(|item| match item {
+            DiffItem::Add(_, node) | DiffItem::Update { new: (_, node), .. } => {
+                Change::PutNode(Node::clone(node))
+            }
+            DiffItem::Remove(id, _) => Change::RemoveNode(*id),
+        }));
         if let Some((settings, id)) = self.network.filter(|_| self.network != old.network) {
             changes.push(Change::Network(NetworkView {
                 settings,

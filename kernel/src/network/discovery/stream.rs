@@ -1,5 +1,6 @@
 //! The gRPC service: reads an agent's interests and sends its changes in bounded messages.
 
+use std::pin::pin;
 use std::sync::{Arc, Mutex, PoisonError, Weak};
 use std::time::Duration;
 
@@ -13,7 +14,7 @@ use kelson_proto::v1::{
     ServiceVersion,
 };
 use kelson_state::authz::Requester;
-use tokio::sync::{mpsc, watch};
+use tokio::sync::{SemaphorePermit, mpsc, watch};
 use tokio::time::{interval, sleep, timeout};
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Response, Status, Streaming};
@@ -31,6 +32,8 @@ const KEEP_ALIVE: Duration = Duration::from_secs(10);
 const TIMEOUT: Duration = Duration::from_secs(60);
 /// How soon an idle stream notices that its ingress has joined or left an AgentPool.
 const POOL_CHECK: Duration = Duration::from_millis(500);
+/// How long a batch of several pages keeps its permit while the agent does not read.
+const SLOW_PAGE: Duration = Duration::from_millis(250);
 
 type Batches = mpsc::Sender<Result<DiscoveryBatch, Status>>;
 
@@ -139,6 +142,7 @@ impl Discovery for DiscoveryService {
             acknowledges,
             route_version,
             wants_nodes,
+            known_nodes,
             reports_load,
         } = interest_of(&first)?
         else {
@@ -151,6 +155,7 @@ impl Discovery for DiscoveryService {
             first.host,
             acknowledges,
             (wants_nodes && first.agent != 0).then_some(AgentId(first.agent)),
+            known_nodes.and_then(|it| hub.nodes_with(it)),
         );
         for name in services {
             subscription.add(name)?;
@@ -202,13 +207,16 @@ async fn serve(
         }
     }
     let mut routes = node.map(RouteView::new);
+    let permits = Arc::clone(&subscription.registration.hub.batch_permits);
     loop {
+        let permit = permits.acquire().await.ok();
         let mut changes = subscription.changes()?;
         if let Some(routes) = &mut routes {
             changes = routes.adapt(changes, &kernel.state());
         }
-        if !changes.is_empty() {
-            send(batches, changes).await?;
+        match changes.is_empty() {
+            true => drop(permit),
+            false => send(batches, changes, permit).await?,
         }
         tokio::select! {
             () = subscription.registration.changed() => {}
@@ -222,16 +230,21 @@ async fn serve(
                 }
                 None => return Ok(()),
             },
-            Some(changes) = secrets.next() => send(batches, changes).await?,
+            Some(changes) = secrets.next() => send(batches, changes, None).await?,
             () = sleep(POOL_CHECK), if routes.is_some() => {}
-            _ = keep_alive.tick() => send(batches, Vec::new()).await?,
+            _ = keep_alive.tick() => send(batches, Vec::new(), None).await?,
             () = batches.closed() => return Ok(()),
         }
     }
 }
 
-/// Sends one JSON list, or several if the changes exceed a page.
-async fn send(batches: &Batches, changes: Vec<Change>) -> Result<(), Status> {
+/// Sends one JSON list, or several if the changes exceed a page. The permit is held until the last
+/// page is encoded, which bounds the memory of snapshots, but not for an agent that is slow.
+async fn send(
+    batches: &Batches,
+    changes: Vec<Change>,
+    mut permit: Option<SemaphorePermit<'_>>,
+) -> Result<(), Status> {
     let mut changes = changes.into_iter();
     loop {
         let mut json = vec![b'['];
@@ -245,16 +258,21 @@ async fn send(batches: &Batches, changes: Vec<Change>) -> Result<(), Status> {
                 .map_err(|error| Status::internal(error.to_string()))?;
         }
         json.push(b']');
-        let sent = batches
-            .send_timeout(
-                Ok(DiscoveryBatch {
-                    changes: json.into(),
-                }),
-                TIMEOUT,
-            )
-            .await;
+        let is_last = changes.as_slice().is_empty();
+        permit.take_if(|_| is_last);
+        let page = Ok(DiscoveryBatch {
+            changes: json.into(),
+        });
+        let mut sending = pin!(batches.send_timeout(page, TIMEOUT));
+        let sent = match timeout(SLOW_PAGE, &mut sending).await {
+            Ok(sent) => sent,
+            Err(_) => {
+                permit = None;
+                sending.await
+            }
+        };
         sent.map_err(|_| Status::deadline_exceeded("the agent does not read its stream"))?;
-        if changes.as_slice().is_empty() {
+        if is_last {
             return Ok(());
         }
     }

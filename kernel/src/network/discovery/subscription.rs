@@ -25,7 +25,8 @@ pub(super) struct Subscription {
     host: String,
     /// The agent, if its proxy is of a release that has node records.
     agent: Option<AgentId>,
-    nodes: Nodes,
+    /// The node records that the proxy holds, if they are known.
+    nodes: Option<Nodes>,
     policy: PolicyFeed,
     services: BTreeMap<ScopedName, Arc<Entry>>,
     routes: BTreeMap<ScopedName, Arc<RouteSpec>>,
@@ -45,11 +46,12 @@ impl Subscription {
         host: String,
         acknowledges: bool,
         agent: Option<AgentId>,
+        nodes: Option<Nodes>,
     ) -> Self {
         Self {
             host,
             agent,
-            nodes: Nodes::default(),
+            nodes,
             policy: PolicyFeed::default(),
             registration,
             services: BTreeMap::new(),
@@ -87,11 +89,16 @@ impl Subscription {
             changes.push(Change::Reset);
             self.reset(&catalog, &mut dirty);
         }
+        // A snapshot without nodes leaves those of the proxy in place, so their changes follow it.
+        let mut after_snapshot = Vec::new();
         if let Some(agent) = self.agent {
-            catalog
-                .nodes
-                .changes_since(&self.nodes, agent, &mut changes);
-            self.nodes = catalog.nodes.clone();
+            let old = self.nodes.replace(catalog.nodes.clone());
+            let target = match dirty.is_reset && old.is_some() {
+                true => &mut after_snapshot,
+                false => &mut changes,
+            };
+            let old = old.unwrap_or_default();
+            catalog.nodes.changes_since(&old, agent, target);
             self.policy.advance(&catalog.policy, agent, &mut changes);
         }
         let routes = self.route_changes(&catalog, &mut dirty);
@@ -118,6 +125,7 @@ impl Subscription {
                 range: catalog.range.parts(),
             });
         }
+        changes.append(&mut after_snapshot);
         if self.acknowledges {
             let peers = catalog
                 .peers
@@ -163,7 +171,6 @@ impl Subscription {
 
     fn reset(&mut self, catalog: &Catalog, dirty: &mut Dirty) {
         self.services.clear();
-        self.nodes = Nodes::default();
         self.policy = PolicyFeed::default();
         self.routes.clear();
         self.unconfirmed = self.registration.names().iter().cloned().collect();
