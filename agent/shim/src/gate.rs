@@ -1,18 +1,19 @@
 //! The start gate: a child of the shim that waits until the start is recorded durably, then execs
 //! the program.
 
-use std::io::{Read, Write};
-use std::os::fd::AsFd;
+use std::io::{self, PipeWriter, Read, Write};
+use std::os::fd::{AsFd, OwnedFd};
 use std::os::unix::net::UnixStream;
 use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
-use std::process::{Command, ExitCode, Stdio};
+use std::process::{Child, Command, Stdio};
 
 use rustix::process::{
-    Resource, Rlimit, Signal, getrlimit, set_parent_process_death_signal, setrlimit,
+    Pid, Resource, Rlimit, Signal, getrlimit, set_parent_process_death_signal, setpgid, setrlimit,
 };
+use rustix::stdio::{dup2_stderr, dup2_stdin, dup2_stdout};
 
-use super::inheritance::reset_signals;
+use super::inheritance::{fork, reset_signals};
 use crate::record::WORK;
 use crate::sandbox::set_rlimits;
 use crate::spec::{Environment, Program, Spec};
@@ -24,6 +25,47 @@ const EXIT_NOT_STARTED: u8 = 127;
 /// The soft limit on open files, capped by the hard limit.
 const OPEN_FILES: u64 = 65_536;
 
+/// Starts the gate as a copy of the shim, which saves loading the binary again.
+pub(super) fn fork_gate(
+    step: Option<usize>,
+    socket: UnixStream,
+    [stdout, stderr]: [PipeWriter; 2],
+) -> io::Result<Pid> {
+    if let Some(gate) = fork()? {
+        // Here, so that the group exists before anything can signal it.
+        setpgid(Some(gate), Some(gate))?;
+        return Ok(gate);
+    }
+    let connected = dup2_stdin(&socket)
+        .and_then(|()| dup2_stdout(&stdout))
+        .and_then(|()| dup2_stderr(&stderr));
+    // They include the shim's lock, its port claims, and its end of the socket.
+    #[expect(unsafe_code, reason = "this process never returns to their owners")]
+    unsafe {
+        close_fds::close_open_fds(3, &[]);
+        let run = || connected.map_or(EXIT_CLOSED, |()| run_gate(step));
+        libc::_exit(std::panic::catch_unwind(run).unwrap_or(EXIT_CLOSED).into())
+    }
+}
+
+/// Starts the gate as a new program. The PID 1 of a sandbox is a lasting copy of its gate, and must
+/// not have the shim's command line, by which agents find shims.
+pub(super) fn spawn_gate(
+    step: Option<usize>,
+    socket: UnixStream,
+    [stdout, stderr]: [PipeWriter; 2],
+) -> io::Result<Child> {
+    Command::new("/proc/self/exe")
+        .arg("gate")
+        .args(step.map(|step| step.to_string()))
+        .env_clear()
+        .process_group(0)
+        .stdin(OwnedFd::from(socket))
+        .stdout(stdout)
+        .stderr(stderr)
+        .spawn()
+}
+
 /// Runs the mode `gate`: waits for one byte on its standard input, a socket to the shim, then execs
 /// the program.
 ///
@@ -33,11 +75,11 @@ const OPEN_FILES: u64 = 65_536;
 ///
 /// Must be called before any thread is started: it moves itself into cgroups, and Linux tracks
 /// membership per thread.
-pub(super) fn run_gate(step: Option<usize>) -> ExitCode {
+pub(super) fn run_gate(step: Option<usize>) -> u8 {
     // Set before waiting, so that the shim's death kills this process from here on.
     let _ = set_parent_process_death_signal(Some(Signal::KILL));
     let Ok(socket) = std::io::stdin().as_fd().try_clone_to_owned() else {
-        return ExitCode::from(EXIT_CLOSED);
+        return EXIT_CLOSED;
     };
     let mut socket = UnixStream::from(socket);
     reset_signals();
@@ -45,7 +87,7 @@ pub(super) fn run_gate(step: Option<usize>) -> ExitCode {
     let reason = match prepare(step, &socket) {
         Ok((spec, program)) => {
             if !matches!(socket.read(&mut [0u8; 1]), Ok(1)) {
-                return ExitCode::from(EXIT_CLOSED);
+                return EXIT_CLOSED;
             }
             // A sandbox's fork or change of user has cleared it.
             let _ = set_parent_process_death_signal(Some(Signal::KILL));
@@ -56,15 +98,15 @@ pub(super) fn run_gate(step: Option<usize>) -> ExitCode {
             let _ = socket.write_all(reason.as_bytes());
             let _ = socket.shutdown(std::net::Shutdown::Write);
             let is_opened = matches!(socket.read(&mut [0u8; 1]), Ok(1));
-            return ExitCode::from(if is_opened {
+            return if is_opened {
                 EXIT_NOT_STARTED
             } else {
                 EXIT_CLOSED
-            });
+            };
         }
     };
     let _ = socket.write_all(reason.as_bytes());
-    ExitCode::from(EXIT_NOT_STARTED)
+    EXIT_NOT_STARTED
 }
 
 /// Reads the specification, and enters the task's cgroups and sandbox, with its volumes bound.

@@ -1,6 +1,8 @@
 //! Keeps programs from inheriting stray file descriptors and ignored or blocked signals.
 
-use std::fs;
+use std::{fs, io};
+
+use rustix::process::Pid;
 
 /// The standard library resets SIGPIPE when it starts a program.
 const SIGPIPE: i32 = 13;
@@ -9,6 +11,15 @@ pub(super) const SIGCHLD: i32 = 17;
 /// Marks every descriptor above standard error as close-on-exec.
 pub fn set_descriptors_cloexec() {
     close_fds::set_fds_cloexec(3, &[]);
+}
+
+/// Returns the child in the parent, and `None` in the child.
+pub(crate) fn fork() -> io::Result<Option<Pid>> {
+    #[expect(unsafe_code, reason = "the process has one thread")]
+    match unsafe { libc::fork() } {
+        ..0 => Err(io::Error::last_os_error()),
+        pid => Ok(Pid::from_raw(pid)),
+    }
 }
 
 /// Unblocks all signals and ignores none, before this process becomes a task or its runtime.

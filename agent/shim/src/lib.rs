@@ -3,7 +3,7 @@
 //!
 //! It is a separate binary, which the agent embeds: synchronous, one thread, few dependencies. The
 //! agent starts `kelson-shim shim <task directory>`. For each init step and then the main program,
-//! the shim starts `… gate`, which waits at the start gate and then execs the program; for a
+//! the shim starts a child, which waits at the start gate and then execs the program; for a
 //! container, the runtime's `create` and `start` are the gate. `modes.rs` lists the other modes.
 //! The public modules are the formats that the agent shares with the shim.
 //!

@@ -14,8 +14,8 @@ pub fn run_mode(arguments: &[OsString]) -> Option<ExitCode> {
     let (mode, rest) = arguments.split_first()?;
     Some(match (mode.to_str()?, rest) {
         ("shim", [directory]) => run_shim(Path::new(directory)),
-        ("gate", []) => run_gate(None),
-        ("gate", [step]) => run_gate(Some(step.to_str()?.parse().ok()?)),
+        ("gate", []) => run_gate(None).into(),
+        ("gate", [step]) => run_gate(Some(step.to_str()?.parse().ok()?)).into(),
         ("check", []) => run_check(),
         ("disk-usage", []) => report(crate::disk_usage::run()),
         ("ns-create", []) => report(namespaces::create()),

@@ -1,21 +1,20 @@
 //! The shim's main sequence, from taking the lock to writing the exit record.
 
 use std::fs::{File, OpenOptions};
-use std::io::{PipeWriter, Read, Write};
-use std::os::fd::OwnedFd;
+use std::io::{Read, Write};
 use std::os::unix::fs::OpenOptionsExt;
 use std::os::unix::net::UnixStream;
-use std::os::unix::process::CommandExt;
 use std::path::Path;
-use std::process::{Child, ExitCode, Stdio};
+use std::process::ExitCode;
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use rustix::fs::{FlockOperation, flock};
-use rustix::process::{Pid, getpid, set_child_subreaper, setsid};
+use rustix::process::{getpid, set_child_subreaper, setsid};
 
 use crate::channel::{await_published, send_line};
 use crate::container::Container;
 use crate::fence::Fence;
+use crate::gate::{fork_gate, spawn_gate};
 use crate::inheritance::{SIGCHLD, set_descriptors_cloexec, stop_ignoring};
 use crate::node_shutdown::Termination;
 use crate::reaper::kill_orphans;
@@ -157,10 +156,12 @@ fn run_program(
     let output = watcher.pipes().map_err(io("the output pipes"))?;
     let (pid, created) = match container {
         None => {
-            let (gate, socket) = start_gate(step, output)?;
-            let pid = match spec.program(step).sandbox {
-                Some(_) => sandbox::await_created(gate, &socket),
-                None => Ok(Pid::from_child(&gate)),
+            let (socket, theirs) = UnixStream::pair().map_err(io("a socket"))?;
+            let pid = if spec.program(step).sandbox.is_some() {
+                let gate = spawn_gate(step, theirs, output).map_err(io("the start gate"))?;
+                sandbox::await_created(gate, &socket)
+            } else {
+                Ok(fork_gate(step, theirs, output).map_err(io("the start gate"))?)
             };
             match pid {
                 Ok(pid) => (pid, Created::Gate(socket)),
@@ -230,24 +231,6 @@ fn take_lock() -> Result<File, ShimError> {
     flock(&lock, FlockOperation::NonBlockingLockExclusive)
         .map_err(|_| ShimError::AlreadySupervised)?;
     Ok(lock)
-}
-
-fn start_gate(
-    step: Option<usize>,
-    [stdout, stderr]: [PipeWriter; 2],
-) -> Result<(Child, UnixStream), ShimError> {
-    let (ours, theirs) = UnixStream::pair().map_err(io("a socket"))?;
-    let child = std::process::Command::new("/proc/self/exe")
-        .arg("gate")
-        .args(step.map(|step| step.to_string()))
-        .env_clear()
-        .process_group(0)
-        .stdin(Stdio::from(OwnedFd::from(theirs)))
-        .stdout(stdout)
-        .stderr(stderr)
-        .spawn()
-        .map_err(io("the start gate"))?;
-    Ok((child, ours))
 }
 
 /// Opens the gate; the error says why the program could not be started.

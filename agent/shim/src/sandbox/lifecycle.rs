@@ -23,6 +23,7 @@ use rustix::thread::{ThreadNameSpaceType, UnshareFlags, move_into_thread_name_sp
 use super::Sandbox;
 use super::filesystem::{Tree, mount_proc};
 use crate::cgroup::unshare_mounts;
+use crate::inheritance::fork;
 use crate::record::{RUNNING, RunningRecord, read_record};
 use crate::{proc, reaper};
 
@@ -139,15 +140,6 @@ fn isolate(mapped: Option<(u32, u32)>) -> io::Result<()> {
     // PID 1 inherits this, so the task can neither trace it nor read its memory.
     set_dumpable_behavior(DumpableBehavior::NotDumpable)?;
     unshare_mounts()
-}
-
-/// Returns the child in the parent, and `None` in the child.
-fn fork() -> io::Result<Option<Pid>> {
-    #[expect(unsafe_code, reason = "the process has one thread")]
-    match unsafe { libc::fork() } {
-        ..0 => Err(io::Error::last_os_error()),
-        pid => Ok(Pid::from_raw(pid)),
-    }
 }
 
 /// Reaps orphans until the shim is gone. Linux then kills every process of the namespace.
