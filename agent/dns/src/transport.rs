@@ -28,6 +28,9 @@ const CONNECTIONS_PER_CLIENT: usize = 128;
 const PIPELINE: usize = 16;
 /// The time to receive a query over TCP, or to send its response.
 const TCP_TIMEOUT: Duration = Duration::from_secs(10);
+/// The UDP queries that are read before their responses are sent. Waking a client costs more than
+/// an answer, and a burst of responses wakes it once.
+const BATCH: usize = 16;
 const ERROR_PAUSE: Duration = Duration::from_millis(100);
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -68,14 +71,24 @@ impl Server {
 
     async fn receive(&self, socket: Arc<UdpSocket>, waiting: &mut JoinSet<()>) {
         let mut packet = Vec::with_capacity(MAX_QUERY_BYTES);
-        let mut quota = Quota::default();
+        let (mut quota, mut responses) = (Quota::default(), Vec::with_capacity(BATCH));
         loop {
             packet.clear();
-            let client = match socket.recv_buf_from(&mut packet).await {
+            let received = match responses.len() {
+                0 => socket.recv_buf_from(&mut packet).await,
+                BATCH => Err(io::ErrorKind::WouldBlock.into()),
+                _ => socket.try_recv_buf_from(&mut packet),
+            };
+            let client = match received {
                 Ok((_, client)) => client,
                 Err(error) => {
-                    tracing::warn!(%error, "cannot receive a DNS query");
-                    sleep(ERROR_PAUSE).await;
+                    for (response, client) in responses.drain(..) {
+                        send(&socket, response, client);
+                    }
+                    if error.kind() != io::ErrorKind::WouldBlock {
+                        tracing::warn!(%error, "cannot receive a DNS query");
+                        sleep(ERROR_PAUSE).await;
+                    }
                     continue;
                 }
             };
@@ -99,7 +112,7 @@ impl Server {
                     .unwrap_or_else(|_| defer(request, waiting)),
                 Err(response) => response,
             };
-            send(&socket, response, client);
+            responses.push((response, client));
         }
     }
 
