@@ -34,27 +34,17 @@ pub(crate) fn problems(
         };
         let template = find(spec, &place).unwrap_or(&Value::Null);
         let mut found = template_problems(template, &mut is_provided);
-        if reader
-            .used(spec, &place)
-            .iter()
-            .any(|it| it.path == "network")
-        {
+        let used = reader.used(spec, &place);
+        let uses = |path: &str| used.iter().any(|it| it.path == path);
+        if uses("network") {
             run_fields::check_policy(template, spec, reader, &mut found);
             run_fields::check_names(template, &mut found);
         }
-        if reader
-            .used(spec, &place)
-            .iter()
-            .any(|it| it.path == "limits")
-        {
+        if uses("limits") {
             runtime_fields::check_limits(template, &mut found);
         }
         // A kind may have its own field of this name.
-        if reader
-            .used(spec, &place)
-            .iter()
-            .all(|it| it.path != "roleCheck")
-        {
+        if !uses("roleCheck") {
             found.retain(|it| !it.pointer.starts_with("/roleCheck/"));
         }
         if !reader.init_steps(spec, &place).is_empty() {
@@ -100,8 +90,12 @@ fn template_problems(spec: &Value, is_provided: &mut IsProvided<'_>) -> Vec<Prob
         .into_iter()
         .chain(runtime_fields::HOOKS)
     {
-        check_probe(spec, check, &names, &mut problems);
-        check_headers(spec, check, &mut problems);
+        // A hook's name is a path, such as `stop/preStop`.
+        let field = check.split('/').next().unwrap_or(check);
+        if spec.get(field).is_some() {
+            check_probe(spec, check, &names, &mut problems);
+            check_headers(spec, check, &mut problems);
+        }
     }
     check_memory(spec, &mut problems);
     check_paths(spec, &mut problems);

@@ -8,6 +8,7 @@ use serde::{Deserialize, Serialize, Serializer};
 use serde_json::{Number, Value};
 
 use crate::id::Digest;
+use crate::text::split_at_byte;
 
 /// An object's specification as compact JSON with sorted keys, so that equal specifications have
 /// equal text. A tree would take far more memory, and every object has one. Cloning is cheap.
@@ -145,11 +146,19 @@ pub fn array_index(step: &str) -> Option<usize> {
 
 /// As [`Value::pointer`], without copying each step twice.
 pub fn find<'a>(root: &'a Value, pointer: &str) -> Option<&'a Value> {
-    let mut steps = pointer.split('/');
-    steps.next().filter(|before| before.is_empty())?;
+    let mut rest = match pointer {
+        "" => None,
+        _ => Some(pointer.strip_prefix('/')?),
+    };
+    let mut steps = std::iter::from_fn(|| {
+        let path = rest?;
+        let (step, after) = split_at_byte(path, b'/').unzip();
+        rest = after;
+        step.or(Some(path))
+    });
     steps.try_fold(root, |value, step| match value {
         Value::Array(items) => items.get(array_index(step)?),
-        value if step.contains('~') => value.get(unescaped(step)),
+        value if step.bytes().any(|it| it == b'~') => value.get(unescaped(step)),
         value => value.get(step),
     })
 }

@@ -9,7 +9,17 @@ pub const MESSAGE_BYTES: usize = 1_000;
 pub fn truncate(text: &str, bytes: usize) -> String {
     let end = text.floor_char_boundary(bytes);
     let text = text.get(..end).unwrap_or_default();
+    if text.bytes().all(|it| matches!(it, b' '..=b'~')) {
+        return text.to_owned();
+    }
     text.replace(char::is_control, " ")
+}
+
+/// Splits at the first occurrence of an ASCII character. For a short string, this is several times
+/// faster than [`str::split_once`].
+pub(crate) fn split_at_byte(text: &str, separator: u8) -> Option<(&str, &str)> {
+    let at = text.bytes().position(|it| it == separator)?;
+    Some((text.get(..at)?, text.get(at + 1..)?))
 }
 
 /// Truncates a reason or message to [`MESSAGE_BYTES`].

@@ -5,6 +5,7 @@
 use serde_json::Value;
 
 use crate::capability::Capability;
+use crate::text::split_at_byte;
 
 /// A template field that older members and agents cannot read.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -64,7 +65,7 @@ impl Field {
 }
 
 fn has(value: &Value, path: &str) -> bool {
-    let (step, rest) = path.split_once('.').unwrap_or((path, ""));
+    let (step, rest) = split_at_byte(path, b'.').unwrap_or((path, ""));
     let has_rest = |inner: &Value| rest.is_empty() || has(inner, rest);
     match (step, value) {
         ("*", Value::Array(items)) => items.iter().any(has_rest),

@@ -426,12 +426,14 @@ impl<'a> DefaultFiller<'a> {
         for schema in facets {
             let properties = schema.get("properties").and_then(Value::as_object);
             for (name, below) in properties.into_iter().flatten() {
-                let switch = below.get(ABSENT_IF_EMPTY).and_then(Value::as_str);
-                let switch = switch.and_then(|it| map.get(name)?.get(it)?.as_str());
-                if switch.is_some_and(str::is_empty) {
+                if let Some(given) = map.get(name) {
+                    let switch = below.get(ABSENT_IF_EMPTY).and_then(Value::as_str);
+                    if switch.and_then(|it| given.get(it)?.as_str()) != Some("") {
+                        continue;
+                    }
                     map.remove(name);
                 }
-                if map.contains_key(name) || self.remaining == 0 {
+                if self.remaining == 0 {
                     continue;
                 }
                 let default = below
