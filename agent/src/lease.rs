@@ -100,14 +100,16 @@ impl Heartbeats {
         Some(sent.after(self.lease))
     }
 
-    /// Whether half the lease has passed without an acknowledgement. The agent then tries another
-    /// member while it still has time to renew there.
-    pub(crate) fn should_fail_over(&self, now: BootTime) -> bool {
-        now.since(self.confirmed).0 > self.lease.0 / 2
+    /// The time until the agent tries another member, unless an acknowledgement arrives. The lease
+    /// that is left after one interval is split evenly: half for the member to answer, which
+    /// outlasts an election, and half to renew elsewhere.
+    pub(crate) fn until_failover(&self, now: BootTime) -> Millis {
+        let limit = self.lease.0.midpoint(self.interval().0);
+        Millis(limit.saturating_sub(now.since(self.confirmed).0))
     }
 
-    /// The time left until failover, which a move to another member may use; `None` if that is less
-    /// than one heartbeat interval.
+    /// The rest of the first half of the lease, which a move to another member may use; `None` if
+    /// that is less than one heartbeat interval.
     pub(crate) fn migration_budget(&self, now: BootTime) -> Option<Millis> {
         let left = (self.lease.0 / 2).saturating_sub(now.since(self.confirmed).0);
         Some(Millis(left)).filter(|left| *left >= self.interval())
@@ -203,8 +205,8 @@ mod tests {
             "an answer that comes twice"
         );
         assert_eq!(beats.acknowledge(99), None, "an answer to nothing");
-        assert!(!beats.should_fail_over(BootTime(760)));
-        assert!(beats.should_fail_over(BootTime(761)));
+        assert_eq!(beats.until_failover(BootTime(760)), Millis(125));
+        assert_eq!(beats.until_failover(BootTime(900)), Millis(0));
         assert_eq!(beats.acknowledge(third), Some(BootTime(1510)));
     }
 

@@ -265,7 +265,11 @@ impl SimulatedAgent {
         let first = self.metrics.begun() + interval * connection.phase / 1000;
         let mut beat = pin!(sleep(Duration::ZERO));
         let mut open: VecDeque<(u64, Instant)> = VecDeque::new();
-        let (mut number, mut confirmed, mut listing) = (0, Instant::now(), 0);
+        // The time that a real agent allows for the answer to a heartbeat. The first gets one more
+        // interval, because no renewal precedes it.
+        let mut patience = (lease + interval) / 2;
+        let mut next = Instant::now();
+        let (mut number, mut listing) = (0, 0);
         // All agents watch one channel, so avoid registering again for each message.
         let mut control = WatchStream::new(self.control.clone());
         let mut desired = *self.control.borrow();
@@ -297,17 +301,23 @@ impl SimulatedAgent {
                 biased;
                 received = delay.receive(&mut wire) => received,
                 () = &mut beat => {
-                    if !open.is_empty() && confirmed.elapsed() > lease / 2 {
+                    let now = Instant::now();
+                    let failover = open.front().map(|(_, sent)| *sent + patience);
+                    if failover.is_some_and(|at| at <= now) {
                         return Err(SessionExit::Member);
                     }
-                    beat.as_mut().reset(next_beat(first, interval, Instant::now()).into());
-                    number += 1;
-                    open.push_back((number, Instant::now()));
-                    wire.send(Up::Heartbeat(v1::Heartbeat { number }));
-                    // Members that offer the configuration also take health reports.
-                    if number % BEATS_PER_HEALTH_REPORT == 0 && attached.config_version.is_some() {
-                        wire.send(Up::Health(v1::NodeHealth::default()));
+                    if next <= now {
+                        next = next_beat(first, interval, now);
+                        number += 1;
+                        open.push_back((number, now));
+                        wire.send(Up::Heartbeat(v1::Heartbeat { number }));
+                        // Members that offer the configuration also take health reports.
+                        let takes_health = attached.config_version.is_some();
+                        if takes_health && number % BEATS_PER_HEALTH_REPORT == 0 {
+                            wire.send(Up::Health(v1::NodeHealth::default()));
+                        }
                     }
+                    beat.as_mut().reset(failover.map_or(next, |at| at.min(next)).into());
                     continue;
                 }
                 () = until(due) => {
@@ -332,7 +342,7 @@ impl SimulatedAgent {
                     while let Some((number, sent)) = open.pop_front() {
                         if number == renewed.number {
                             self.metrics.renewed(self.place, sent, lease);
-                            confirmed = sent;
+                            patience = (lease - interval) / 2;
                             break;
                         }
                     }

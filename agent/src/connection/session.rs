@@ -342,7 +342,9 @@ impl SessionContext {
         let until = moving.as_ref().map(|to| to.until);
         let until = until.unwrap_or_else(tokio::time::Instant::now);
         loop {
+            let failover = Duration::from_millis(beats.until_failover(clock::now()).0);
             tokio::select! {
+                () = tokio::time::sleep(failover) => return Err(SessionError::LeaseNotRenewed),
                 () = tokio::time::sleep_until(until), if moving.is_some() => {
                     return Err(SessionError::LeaseNotRenewed);
                 }
@@ -373,11 +375,7 @@ impl SessionContext {
                     None => return Ok(()),
                 },
                 _ = heartbeat.tick() => {
-                    let now = clock::now();
-                    if beats.should_fail_over(now) {
-                        return Err(SessionError::LeaseNotRenewed);
-                    }
-                    let heartbeat = v1::Heartbeat { number: beats.send(now) };
+                    let heartbeat = v1::Heartbeat { number: beats.send(clock::now()) };
                     // If the queue is full, the next heartbeat may get through.
                     let _ = out.try_send(message(agent_message::Message::Heartbeat(heartbeat)));
                 }

@@ -92,7 +92,8 @@ impl Kernel {
     /// Keeps `leaving` available until no ready agent can depend on its address alone.
     ///
     /// An agent gets the member list when it attaches and with each renewal, and it attaches again
-    /// after half a lease without one. Without a session it stays ready for at most a lease.
+    /// after five eighths of a lease without one. Without a session it stays ready for at most a
+    /// lease.
     async fn let_agents_learn_members(&self, leaving: MemberId) {
         let (begun, lease, state) = (Instant::now(), self.config().lease, self.state());
         let ready = state
@@ -101,7 +102,7 @@ impl Kernel {
             .filter(|it| it.state == AgentState::Ready);
         let mut pending: Vec<_> = ready.map(|it| it.id).collect();
         loop {
-            let is_renewed = begun.elapsed() >= lease / 2;
+            let is_renewed = begun.elapsed() >= lease * 5 / 8;
             match self.liveness().as_ref() {
                 Some(table) => pending.retain(|it| {
                     table
