@@ -8,7 +8,7 @@ use std::time::Duration;
 use kelson_model::id::AgentId;
 use kelson_model::session::SessionEnd;
 use tokio::sync::{Semaphore, SemaphorePermit};
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, sleep_until};
 
 use crate::sessions::CloseReason;
 
@@ -18,6 +18,8 @@ const MAX_CONCURRENT: usize = 128;
 const BATCH_THRESHOLD: usize = 8;
 /// The interval at which batched attaches proceed.
 const BATCH_INTERVAL: Duration = Duration::from_millis(30);
+/// A reconnect storm is over when no attach has been batched for this long.
+const QUIET_PERIOD: Duration = Duration::from_millis(300);
 
 /// Tracks running and queued attaches.
 ///
@@ -28,6 +30,8 @@ pub(crate) struct AttachLimiter {
     permits: Semaphore,
     agents: Mutex<BTreeSet<AgentId>>,
     epoch: Instant,
+    /// When the last reconnect storm ends, unless it continues.
+    quiet_at: Mutex<Instant>,
 }
 
 /// An attach permit, released on drop.
@@ -44,6 +48,7 @@ impl Default for AttachLimiter {
             permits: Semaphore::new(MAX_CONCURRENT),
             agents: Mutex::default(),
             epoch: Instant::now(),
+            quiet_at: Mutex::new(Instant::now()),
         }
     }
 }
@@ -51,6 +56,10 @@ impl Default for AttachLimiter {
 impl AttachLimiter {
     fn lock(&self) -> MutexGuard<'_, BTreeSet<AgentId>> {
         self.agents.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn quiet_at(&self) -> MutexGuard<'_, Instant> {
+        self.quiet_at.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Waits for a permit. ID 0 stands for any agent without an ID.
@@ -76,9 +85,23 @@ impl AttachLimiter {
     /// costs all members as much as several attaches.
     pub(crate) async fn wait_for_batch(&self) {
         if MAX_CONCURRENT - self.permits.available_permits() > BATCH_THRESHOLD {
+            *self.quiet_at() = Instant::now() + QUIET_PERIOD;
             let past = self.epoch.elapsed().as_nanos() % BATCH_INTERVAL.as_nanos();
             let past = Duration::from_nanos(u64::try_from(past).unwrap_or_default());
             sleep(BATCH_INTERVAL.saturating_sub(past)).await;
+        }
+    }
+
+    /// Waits for the end of a reconnect storm, for at most `limit`. Work that can wait calls this,
+    /// because the leases of the agents in the queue are running out.
+    pub(crate) async fn yield_to_attaches(&self, limit: Duration) {
+        let deadline = Instant::now() + limit;
+        loop {
+            let until = deadline.min(*self.quiet_at());
+            if until <= Instant::now() {
+                return;
+            }
+            sleep_until(until).await;
         }
     }
 }
@@ -124,5 +147,26 @@ mod tests {
         let many = futures_util::future::join_all((1..=20).map(one)).await;
         assert_eq!(many, [BATCH_INTERVAL; 20]);
         assert_eq!(one(1).await, BATCH_INTERVAL + Duration::from_millis(1));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn other_work_waits_for_a_reconnect_storm_but_not_forever() {
+        let limiter = AttachLimiter::default();
+        let delay = async |limit| {
+            let begun = Instant::now();
+            limiter.yield_to_attaches(limit).await;
+            begun.elapsed()
+        };
+        let limit = QUIET_PERIOD * 4;
+        assert_eq!(delay(limit).await, Duration::ZERO);
+        let permits = (0..=BATCH_THRESHOLD).map(|_| limiter.acquire(AgentId(0)));
+        let _permits = futures_util::future::join_all(permits).await;
+        let storm = async {
+            for _ in 0..100 {
+                limiter.wait_for_batch().await;
+            }
+        };
+        assert_eq!(tokio::join!(storm, delay(limit)).1, limit);
+        assert_eq!(delay(limit).await, QUIET_PERIOD - BATCH_INTERVAL);
     }
 }

@@ -148,6 +148,12 @@ impl Discovery for DiscoveryService {
         else {
             return Err(Status::invalid_argument("the first request must be `open`"));
         };
+        // Such a proxy serves its stored catalog meanwhile, and no outside client.
+        if known_nodes.is_some() && !is_ingress {
+            let limit = self.kernel.config().lease / 2;
+            let attaches = &self.kernel.sessions().attach_limiter;
+            attaches.yield_to_attaches(limit).await;
+        }
         let index = current_index(&self.kernel).await?;
         let hub = self.hub();
         let mut subscription = Subscription::new(
