@@ -196,7 +196,7 @@ pub struct Records {
     pub events: Vector<Arc<Event>>,
     /// The newest events of each workload and class.
     #[serde(skip)]
-    pub event_logs: OrdMap<crate::record::EventLogId, Arc<Vec<Arc<Event>>>>,
+    pub event_logs: OrdMap<crate::record::EventLogId, Arc<Vector<Arc<Event>>>>,
     /// The restarts and last failures of workloads.
     #[serde(skip)]
     pub workload_records: OrdMap<WorkloadId, Arc<crate::record::WorkloadRecord>>,

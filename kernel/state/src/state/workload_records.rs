@@ -60,7 +60,11 @@ impl State {
             .records
             .event_logs
             .entry(EventLogId { workload, class });
-        push_bounded(Arc::make_mut(log.or_default()), event, limit);
+        let log = Arc::make_mut(log.or_default());
+        while log.len() >= limit {
+            log.pop_front();
+        }
+        log.push_back(event);
     }
 
     /// All retained events that match, oldest first.
@@ -113,11 +117,9 @@ impl State {
 
     pub(crate) fn push_failure(&mut self, workload: WorkloadId, failure: TaskFailure) {
         if let Some(record) = self.record_mut(workload) {
-            push_bounded(
-                &mut record.failures,
-                Arc::new(failure),
-                WorkloadRecord::MAX_FAILURES,
-            );
+            let failures = &mut record.failures;
+            failures.drain(..(failures.len() + 1).saturating_sub(WorkloadRecord::MAX_FAILURES));
+            failures.push(Arc::new(failure));
         }
     }
 
@@ -148,11 +150,6 @@ fn class_under_autoscaling(object: &Object, class: EventClass, reason: &str) -> 
     } else {
         class
     }
-}
-
-fn push_bounded<T>(list: &mut Vec<T>, item: T, limit: usize) {
-    list.drain(..(list.len() + 1).saturating_sub(limit));
-    list.push(item);
 }
 
 fn in_order<'a>(events: impl Iterator<Item = &'a Arc<Event>>) -> Vec<&'a Event> {
