@@ -39,10 +39,10 @@ const RETRY_TIMEOUT: Duration = Duration::from_secs(10);
 /// The delay between attempts.
 const RETRY_DELAY: Duration = Duration::from_millis(100);
 
-/// One line of `/v1/watch`.
+/// One line of `/v1/watch`, with rows of type `T`.
 #[derive(Debug, Clone, Deserialize)]
-#[serde(rename_all = "camelCase")]
-pub struct WatchBatch {
+#[serde(rename_all = "camelCase", bound = "T: Deserialize<'de> + Default")]
+pub struct WatchBatch<T = Value> {
     /// The state index that the client has reached after this batch.
     pub index: u64,
     /// Whether the client must drop its cache, because the changes since its index were compacted.
@@ -53,13 +53,13 @@ pub struct WatchBatch {
     pub current: bool,
     /// The changed rows.
     #[serde(default)]
-    pub rows: Vec<WatchRow>,
+    pub rows: Vec<WatchRow<T>>,
 }
 
 /// One row that has changed.
 #[derive(Debug, Clone, Deserialize)]
 #[serde(rename_all = "camelCase")]
-pub struct WatchRow {
+pub struct WatchRow<T = Value> {
     /// `object`, `task`, `event`, …
     pub kind: String,
     /// Its key within its kind.
@@ -67,7 +67,7 @@ pub struct WatchRow {
     pub key: String,
     /// The row; null if it was deleted.
     #[serde(default)]
-    pub json: Value,
+    pub json: T,
 }
 
 /// The result of an applied change.

@@ -7,6 +7,7 @@ use std::io::Read;
 use std::os::unix::ffi::OsStrExt;
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::sync::{Arc, Mutex, PoisonError};
 
 use bytes::Bytes;
@@ -38,6 +39,8 @@ use super::selection::{DEFAULT_DIRECTORY, is_candidate, is_skipped_directory, li
 pub struct WorkTree {
     root: PathBuf,
     repository: Option<Mutex<Repository>>,
+    /// Such as a sparse index, which libgit2 would parse again for each path.
+    has_unreadable_index: AtomicBool,
     subpath: Option<String>,
     limits: Limits,
     contents: Mutex<HashMap<BlobId, Bytes>>,
@@ -86,6 +89,7 @@ impl WorkTree {
         Ok(Self {
             root,
             repository,
+            has_unreadable_index: AtomicBool::new(false),
             subpath,
             limits,
             contents: Mutex::default(),
@@ -199,17 +203,17 @@ impl WorkTree {
         } else {
             path.to_owned()
         };
-        if !repository.is_path_ignored(&query).unwrap_or(false) {
-            return false;
-        }
-        let tracked = repository.index().is_ok_and(|index| {
-            if is_directory {
-                index.find_prefix(&query).is_ok()
-            } else {
-                index.get_path(Path::new(path), 0).is_some()
-            }
+        // The index first: matching the ignore rules looks for their files in every parent.
+        let index = match self.has_unreadable_index.load(Relaxed) {
+            true => None,
+            false => repository.index().ok(),
+        };
+        self.has_unreadable_index.store(index.is_none(), Relaxed);
+        let tracked = index.is_some_and(|index| {
+            let first = index.find_prefix(&query).ok().and_then(|at| index.get(at));
+            first.is_some_and(|it| is_directory || it.path == path.as_bytes())
         });
-        !tracked
+        !tracked && repository.is_path_ignored(&query).unwrap_or(false)
     }
 }
 
@@ -489,10 +493,12 @@ fn mode_of(found: &Metadata) -> FileMode {
 
 /// Reads at most one byte more than the limit.
 fn read_bounded(path: &Path, limit: u64) -> std::io::Result<Bytes> {
-    let mut bytes = Vec::new();
+    // `Take` has no size hint, so an empty vector would start with reads of a few bytes.
+    let mut bytes = Vec::with_capacity(4096);
     File::open(path)?
         .take(limit.saturating_add(1))
         .read_to_end(&mut bytes)?;
+    bytes.shrink_to_fit();
     Ok(Bytes::from(bytes))
 }
 

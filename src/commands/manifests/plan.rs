@@ -23,6 +23,7 @@ use kelson_reconciler::{
 };
 use kelson_reconciler_core::plan::Plan as CorePlan;
 use kelson_reconciler_core::render::{FileContents, Mark, plan_lines};
+use serde_json::value::RawValue;
 
 use super::local::{ManifestFlags, open_checker};
 use super::validate::render_warning;
@@ -275,13 +276,13 @@ async fn observe_in(client: &Client, namespace: Option<&Namespace>) -> Result<Mi
     let mut rows = client
         .watch(&KINDS.map(RowKind::name).join(","), namespace, None)
         .await?;
-    while let Some(batch) = rows.line::<WatchBatch>().await? {
+    while let Some(batch) = rows.line::<WatchBatch<Option<Box<RawValue>>>>().await? {
         let is_current = batch.current;
         let rows = batch.rows.into_iter().filter_map(|row| {
             Some(Row {
                 kind: RowKind::from_name(&row.kind)?,
                 key: row.key,
-                json: (!row.json.is_null()).then(|| row.json.to_string()),
+                json: row.json.map(|it| it.get().to_owned()),
             })
         });
         let batch = Batch {
