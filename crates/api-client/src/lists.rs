@@ -7,13 +7,11 @@
 
 use kelson_model::code::Code;
 use kelson_model::report::{StatusReport, TaskList};
+use kelson_model::view::{List, ObjectView};
 use serde::de::DeserializeOwned;
 
 use crate::api::Client;
 use crate::error::ClientError;
-
-/// Keeps a page of large rows below the size limit of a response.
-const PAGE_ROWS: usize = 5_000;
 
 type Query<'a> = [(&'a str, &'a str)];
 
@@ -21,6 +19,8 @@ type Query<'a> = [(&'a str, &'a str)];
 pub trait PagedList: DeserializeOwned {
     /// The route.
     const PATH: &'static str;
+    /// Keeps a page of large rows below the size limit of a response.
+    const PAGE_ROWS: usize = 5_000;
 
     /// The number of rows.
     fn row_count(&self) -> usize;
@@ -65,6 +65,25 @@ impl PagedList for StatusReport {
     }
 }
 
+impl PagedList for List<ObjectView> {
+    const PATH: &'static str = "/v1/objects";
+    /// A row has a specification and its history.
+    const PAGE_ROWS: usize = 500;
+
+    fn row_count(&self) -> usize {
+        self.items.len()
+    }
+
+    fn cursor(&self) -> Option<String> {
+        let ObjectView { kind, metadata, .. } = self.items.last()?;
+        Some(format!("{kind}/{}/{}", metadata.namespace, metadata.name))
+    }
+
+    fn append(&mut self, next: Self) {
+        self.items.extend(next.items);
+    }
+}
+
 impl Client {
     /// Sends a GET request with `query` and `filters`, or without the filters if the member
     /// predates them.
@@ -92,7 +111,7 @@ impl Client {
         query: &Query<'_>,
         filters: &Query<'_>,
     ) -> Result<T, ClientError> {
-        match self.pages(&[query, filters].concat(), PAGE_ROWS).await {
+        match self.pages(&[query, filters].concat(), T::PAGE_ROWS).await {
             Err(error) if error.is_unsupported() => self.get_as(T::PATH, query).await,
             outcome => outcome,
         }

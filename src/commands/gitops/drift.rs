@@ -6,14 +6,14 @@ use anyhow::Result;
 use clap::{Args, Subcommand};
 use kelson_model::drift::{DriftState, FieldDrift, Plane, Severity};
 use kelson_model::image_pins::TAG_MOVED;
-use kelson_model::object::DriftPolicy;
+use kelson_model::object::{DriftPolicy, ObjectKey};
 use kelson_model::report::{DriftReport, DriftRow, DriftSummary};
 use kelson_model::text::pluralize;
 use serde_json::Value;
 
 use super::drift_resolution::DriftResolution;
 use super::source::source_objects;
-use crate::commands::options::lists::{keys, scope, status};
+use crate::commands::options::lists::scope;
 use crate::commands::options::stale::Freshness;
 use crate::commands::options::target::Target;
 use crate::commands::options::watch::WatchFlag;
@@ -89,20 +89,14 @@ pub(crate) async fn run(arguments: &Drift, context: &Context) -> Result<Exit> {
             let is_match = |target: &Target| target.matches(&object.kind, &object.name);
             wanted.is_empty() || wanted.iter().any(is_match)
         });
-        let has_drift = |target: &&Target| {
-            let mut items = report.items.iter();
-            items.any(|item| target.matches(&item.object.kind, &item.object.name))
-        };
-        // A deleted object may still have drift records.
-        if !arguments.objects.iter().all(|target| has_drift(&target)) {
-            let keys = keys(&status(&client, limit.as_ref()).await?)?;
-            let exists = |target: &&Target| {
-                let mut keys = keys.iter();
-                keys.any(|key| target.matches(&key.kind, &key.name))
-            };
-            let mut wanted = arguments.objects.iter();
-            if let Some(target) = wanted.find(|it| !has_drift(it) && !exists(it)) {
-                return Err(target.not_found(limit.as_ref(), &keys).into());
+        for target in &arguments.objects {
+            let is_match = |key: &ObjectKey| target.matches(&key.kind, &key.name);
+            // A deleted object may still have drift records.
+            if !report.items.iter().any(|item| is_match(&item.object)) {
+                let keys = target.candidates(&client, limit.as_ref()).await?;
+                if !keys.iter().any(is_match) {
+                    return Err(target.not_found(limit.as_ref(), &keys).into());
+                }
             }
         }
         if let Some(typed) = &arguments.source {

@@ -115,9 +115,9 @@ async fn list(
     context: &Context,
 ) -> Result<Exit> {
     let limit = context.namespace_filter()?;
+    let filters = Vec::from_iter(kind.map(|it| ("kind", it)));
     let fetch = async || {
-        let mut list: List<ObjectView> =
-            client.get_as("/v1/objects", &scope(limit.as_ref())).await?;
+        let mut list: List<ObjectView> = client.list(&scope(limit.as_ref()), &filters).await?;
         list.items.retain(|it| {
             kind.is_none_or(|kind| it.kind == kind)
                 && arguments.selecting.matches(&it.metadata.labels)
