@@ -26,7 +26,7 @@ pub struct Report {
     pub what: String,
     /// RFC 3339.
     pub date: String,
-    /// The commit that was measured; `-dirty` where files had changed since.
+    /// The last commit that changed the measured code, with `-dirty` if it has changed since.
     pub revision: Option<String>,
     /// Whether it was scaled down.
     pub is_quick: bool,
@@ -175,13 +175,21 @@ fn line(measure: &Measure) -> String {
     line
 }
 
-/// The commit of the workspace; absent where it is no repository.
+/// The last commit that changed the code; absent outside a repository.
 fn revision() -> Option<String> {
-    let output = Command::new("git")
-        .args(["describe", "--always", "--dirty", "--abbrev=12", "--match="])
-        .current_dir(programs::workspace().ok()?)
-        .output()
-        .ok()?;
-    let text = String::from_utf8(output.stdout).ok()?;
-    output.status.success().then(|| text.trim().to_owned())
+    let git = |arguments: &[&str]| {
+        let output = Command::new("git")
+            .args(arguments)
+            .args(["--", ".", ":!*.md", ":!tools/bench/results"])
+            .current_dir(programs::workspace().ok()?)
+            .output()
+            .ok()?;
+        let text = String::from_utf8(output.stdout).ok()?;
+        output.status.success().then(|| text.trim().to_owned())
+    };
+    let commit = git(&["log", "-1", "--format=%h", "--abbrev=12"])?;
+    Some(match git(&["status", "--porcelain"])?.is_empty() {
+        true => commit,
+        false => format!("{commit}-dirty"),
+    })
 }

@@ -1,6 +1,6 @@
 //! Selects a benchmark by its name.
 
-use anyhow::{Result, bail};
+use anyhow::{Result, bail, ensure};
 
 type Benchmark = fn() -> Result<()>;
 
@@ -50,12 +50,37 @@ const ALL: &[(&str, Benchmark)] = &[
     ("wasm-tax", super::wasm_tax::main),
 ];
 
+/// The benchmarks that take `--members`. The others have no cluster, or one of a fixed size.
+const RESIZABLE: &[&str] = &[
+    "affinity",
+    "basic",
+    "c1m",
+    "churn",
+    "crowd",
+    "density",
+    "fairness",
+    "footprint",
+    "hostile",
+    "idle-round",
+    "mixed",
+    "queries",
+    "quota",
+    "services",
+    "storm",
+    "ui",
+];
+
 /// Runs the benchmark of this name, which parses the remaining arguments itself.
 ///
 /// # Errors
 /// No benchmark has this name, or the benchmark fails.
 pub fn run(name: &str) -> Result<()> {
     if let Some((_, benchmark)) = ALL.iter().find(|(known, _)| *known == name) {
+        ensure!(
+            RESIZABLE.contains(&name) || !std::env::args().any(|it| it.starts_with("--members")),
+            "{name} does not take --members; these do: {}",
+            RESIZABLE.join(", ")
+        );
         return benchmark();
     }
     bail!(

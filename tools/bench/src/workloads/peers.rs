@@ -63,10 +63,6 @@ pub(super) fn main() -> Result<()> {
     ];
     let (mut options, matches, sizes) = Options::with_flags(flags, sizes);
     ensure!(!sizes.contains(&0), "every size must be at least 1");
-    ensure!(
-        options.members == 1,
-        "--members does not apply; use --only schedule-3 for three members"
-    );
     let [runs, processes, tasks, agents] = sizes;
     let setup = Setup {
         only: matches.get_one::<String>("only").cloned(),
