@@ -6,7 +6,7 @@ use super::drift_patch::unified_diff;
 use super::loading::commit::LoadedObject;
 use super::overlay::amended_text;
 use super::scale::{insert, replace};
-use super::schema::normalize::from_node;
+use super::schema::normalize::to_value;
 use super::yaml::lines::Lines;
 use super::yaml::parse::read;
 
@@ -112,7 +112,7 @@ fn set_field(text: &str, index: usize, pointer: &str, value: &str) -> Option<Str
 
 fn values_of(text: &str) -> Vec<Value> {
     let documents = read(text).documents.into_iter();
-    Vec::from_iter(documents.map(|it| from_node(&Value::Bool(true), &it, "").value))
+    Vec::from_iter(documents.map(|it| to_value(&it)))
 }
 
 #[cfg(test)]

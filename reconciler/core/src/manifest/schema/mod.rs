@@ -1,6 +1,7 @@
 //! Validates a document against its kind's JSON Schema, and normalizes it.
 
 mod autoscale;
+mod defaulted;
 pub(crate) mod editor;
 pub(crate) mod envelope;
 pub(crate) mod kind_constraints;

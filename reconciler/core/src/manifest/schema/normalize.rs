@@ -12,6 +12,7 @@ use kelson_model::secret::SECRET_REF;
 use kelson_model::spec::normalize_numbers;
 use serde_json::{Map, Value};
 
+use super::defaulted::DefaultedFields;
 use super::{kind_constraints, units};
 use crate::manifest::builtin::resource::is_resource;
 use crate::manifest::diagnostics::error::{Rewrite, SpanError};
@@ -31,7 +32,7 @@ const MAX_DEFAULTS: usize = 10_000;
 
 /// A mapping whose schema has this keyword is removed if the field that it names is an empty
 /// string. An option of a package can then turn off a feature that older agents lack.
-const ABSENT_IF_EMPTY: &str = "x-kelson-absent-if-empty";
+pub(super) const ABSENT_IF_EMPTY: &str = "x-kelson-absent-if-empty";
 
 /// A quantity that a schema names by its format.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -147,6 +148,12 @@ pub(crate) fn resolve<'a>(root: &'a Value, schema: &'a Value) -> &'a Value {
     schema
 }
 
+/// The default of a field, next to its `$ref` or behind it.
+pub(super) fn default_of<'a>(root: &'a Value, field: &'a Value) -> Option<&'a Value> {
+    let own = field.get("default");
+    own.or_else(|| resolve(root, field).get("default"))
+}
+
 /// Selects the branches of `allOf`, `anyOf` and `oneOf` to consider.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Branches {
@@ -225,11 +232,21 @@ fn items<'a>(facets: &[&'a Value]) -> Option<&'a Value> {
     facets.iter().find_map(|schema| schema.get("items"))
 }
 
+/// Converts a node without a schema.
+pub(crate) fn to_value(node: &Node) -> Value {
+    from_node(&Value::Bool(true), &DefaultedFields::default(), node, "").value
+}
+
 /// Normalises a node by its schema.
-pub(crate) fn from_node(root: &Value, node: &Node, base: &str) -> Normalized {
+pub(crate) fn from_node(
+    root: &Value,
+    defaulted: &DefaultedFields,
+    node: &Node,
+    base: &str,
+) -> Normalized {
     let mut walk = NodeWalker {
         base,
-        filler: DefaultFiller::new(root),
+        filler: DefaultFiller::new(root, defaulted),
         errors: Vec::new(),
         invalid_paths: BTreeSet::new(),
         corrections: BTreeMap::new(),
@@ -247,10 +264,14 @@ pub(crate) fn from_node(root: &Value, node: &Node, base: &str) -> Normalized {
 ///
 /// # Errors
 /// A field is not a valid quantity.
-pub(crate) fn from_value(root: &Value, value: &Value) -> Result<Value, String> {
+pub(crate) fn from_value(
+    root: &Value,
+    defaulted: &DefaultedFields,
+    value: &Value,
+) -> Result<Value, String> {
     let mut value = value.clone();
     normalize_numbers(&mut value);
-    DefaultFiller::new(root).fill(root, &mut value, MAX_DEPTH, "")?;
+    DefaultFiller::new(root, defaulted).fill(root, &mut value, MAX_DEPTH, "")?;
     Ok(value)
 }
 
@@ -402,13 +423,15 @@ fn references_secret(value: &Value) -> bool {
 /// Fills in schema defaults.
 struct DefaultFiller<'a> {
     root: &'a Value,
+    defaulted: &'a DefaultedFields,
     remaining: usize,
 }
 
 impl<'a> DefaultFiller<'a> {
-    fn new(root: &'a Value) -> Self {
+    fn new(root: &'a Value, defaulted: &'a DefaultedFields) -> Self {
         Self {
             root,
+            defaulted,
             remaining: MAX_DEFAULTS,
         }
     }
@@ -423,9 +446,9 @@ impl<'a> DefaultFiller<'a> {
         depth: usize,
         path: &str,
     ) -> Result<(), String> {
+        let defaulted = self.defaulted;
         for schema in facets {
-            let properties = schema.get("properties").and_then(Value::as_object);
-            for (name, below) in properties.into_iter().flatten() {
+            for (name, below) in defaulted.within(schema) {
                 if let Some(given) = map.get(name) {
                     let switch = below.get(ABSENT_IF_EMPTY).and_then(Value::as_str);
                     if switch.and_then(|it| given.get(it)?.as_str()) != Some("") {
@@ -436,10 +459,9 @@ impl<'a> DefaultFiller<'a> {
                 if self.remaining == 0 {
                     continue;
                 }
-                let default = below
-                    .get("default")
-                    .or_else(|| resolve(self.root, below).get("default"));
-                let Some(default) = default else { continue };
+                let Some(default) = default_of(self.root, below) else {
+                    continue;
+                };
                 self.remaining -= 1;
                 if name == SECRET_REF || references_secret(default) {
                     continue;

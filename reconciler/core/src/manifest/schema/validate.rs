@@ -14,6 +14,7 @@ use kelson_model::quantity::{Bytes, MilliCpus, Millis};
 use kelson_model::resources::Amount;
 use serde_json::Value;
 
+use super::defaulted::DefaultedFields;
 use super::kinds::is_valid_kind_name;
 use super::normalize::{self, Normalized, ScalarCorrection};
 use crate::manifest::builtin::resource::is_resource;
@@ -38,6 +39,7 @@ const MAX_ERRORS: usize = 1000;
 pub(crate) struct Schema {
     pub(crate) json: Value,
     validator: OnceLock<Option<Validator>>,
+    defaulted: OnceLock<DefaultedFields>,
 }
 
 impl fmt::Debug for Schema {
@@ -91,7 +93,13 @@ impl Schema {
         Ok(Self {
             json,
             validator: OnceLock::new(),
+            defaulted: OnceLock::new(),
         })
+    }
+
+    fn defaulted(&self) -> &DefaultedFields {
+        self.defaulted
+            .get_or_init(|| DefaultedFields::of(&self.json))
     }
 
     fn errors<'a>(&'a self, value: &'a Value) -> impl Iterator<Item = ValidationError<'a>> {
@@ -148,7 +156,7 @@ impl Schema {
             errors: mut span_errors,
             invalid_paths,
             corrections,
-        } = normalize::from_node(&self.json, node, base);
+        } = normalize::from_node(&self.json, self.defaulted(), node, base);
         span_errors.retain(|span_error| !already_reported.contains(&span_error.defined_at()));
         let translator = ErrorTranslator {
             schema: &self.json,
@@ -177,7 +185,7 @@ impl Schema {
     /// Normalizes and validates a specification that does not come from a file, as for `kelson
     /// set`.
     pub(crate) fn check_value(&self, spec: &Value) -> Result<Value, SpecViolation> {
-        let value = normalize::from_value(&self.json, spec);
+        let value = normalize::from_value(&self.json, self.defaulted(), spec);
         if let Ok(value) = &value
             && self.errors(value).next().is_none()
         {

@@ -210,12 +210,8 @@ pub fn read_document(text: &str) -> Result<(serde_json::Value, Spans), (Position
     match read.documents.as_slice() {
         [] => Ok((serde_json::Value::Null, Spans::default())),
         [node] => {
-            let normal = crate::manifest::schema::normalize::from_node(
-                &serde_json::Value::Bool(true),
-                node,
-                "",
-            );
-            Ok((normal.value, Spans::from_node(node)))
+            let value = crate::manifest::schema::normalize::to_value(node);
+            Ok((value, Spans::from_node(node)))
         }
         [_, second, ..] => Err((second.position, "there is more than one value".to_owned())),
     }
