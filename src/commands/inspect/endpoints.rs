@@ -48,7 +48,10 @@ pub(crate) async fn run(arguments: &Endpoints, context: &Context) -> Result<Exit
         }
     };
     let names = match arguments.object {
-        Some(_) => agent_names(&client, context).await,
+        Some(_) => {
+            let endpoints = list.items.iter().flat_map(|it| &it.endpoints);
+            agent_names(&client, context, endpoints.map(|it| &*it.agent).collect()).await
+        }
         None => AgentNames::new(),
     };
     let palette = context.palette();

@@ -86,12 +86,16 @@ pub(crate) async fn run(arguments: &Events, context: &Context) -> Result<Exit> {
         context.namespace_filter()?,
         context.explicit_namespace_filter()?,
     );
-    if let Some(target) = &arguments.object {
+    if let Some(target) = &arguments.object
+        && let Err(missing) = target.ensure_exists(&client, limit.as_ref()).await
+    {
         // A deleted object may still have events.
-        let all: EventList = client.get_as("/v1/events", &scope(named.as_ref())).await?;
+        let mut query = scope(named.as_ref());
+        query.push(("q", &target.name));
+        let all: EventList = client.get_as("/v1/events", &query).await?;
         let is_match = |event: &EventView| is_wanted(event, limit.as_ref(), arguments);
         if !all.items.iter().any(is_match) {
-            target.ensure_exists(&client, limit.as_ref()).await?;
+            return Err(missing);
         }
     }
     if !arguments.watch {

@@ -61,7 +61,8 @@ pub(crate) async fn run(arguments: &Top, context: &Context) -> Result<Exit> {
     }
     let mut list: List<UsageRow> = client.get_as("/v1/usage", &query).await?;
     list.items.retain(|task| is_selected(&task.workload));
-    let names = agent_names(&client, context).await;
+    let agents = list.items.iter().map(|it| &*it.agent).collect();
+    let names = agent_names(&client, context, agents).await;
     list.items.sort_by_key(|row| {
         Reverse(row.usage.map(|usage| match arguments.sort {
             Column::Cpu => usage.milli_cpus,

@@ -206,7 +206,8 @@ pub(crate) async fn complete(
     let steps = report.preview.iter_mut().flat_map(|it| &mut it.steps);
     let launches = Vec::from_iter(steps.flat_map(|it| &mut it.launches));
     if !launches.is_empty() {
-        let names = agent_names(client, context).await;
+        let agents = launches.iter().map(|it| &*it.agent).collect();
+        let names = agent_names(client, context, agents).await;
         for launch in launches {
             launch.agent = agent_label(&launch.agent, names.get(&launch.agent).map(String::as_str));
         }

@@ -1,6 +1,6 @@
 //! Agents by ID or name.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use kelson_api_client::Client;
 use kelson_model::agent::AgentState;
@@ -43,12 +43,26 @@ pub(crate) fn agent_label(id: &str, name: Option<&str>) -> String {
 /// Agent names by ID.
 pub(crate) type AgentNames = BTreeMap<String, String>;
 
-/// The names for text output. There are none if the caller may not list agents.
-pub(crate) async fn agent_names(client: &Client, context: &Context) -> AgentNames {
-    if matches!(context.common.output, Output::Table | Output::Wide)
-        && let Ok(list) = client.get_as::<List<AgentView>>("/v1/agents", &[]).await
-    {
-        return list.items.into_iter().map(|it| (it.id, it.name)).collect();
+/// The names of these agents, for text output. There are none if the caller may not list agents.
+pub(crate) async fn agent_names(
+    client: &Client,
+    context: &Context,
+    ids: BTreeSet<&str>,
+) -> AgentNames {
+    /// For more agents, one request for all is cheaper.
+    const MAX_LOOKUPS: usize = 8;
+    let mut names = AgentNames::new();
+    if !matches!(context.common.output, Output::Table | Output::Wide) {
+        return names;
     }
-    AgentNames::new()
+    let queries = match ids.len() {
+        ..=MAX_LOOKUPS => Vec::from_iter(ids.into_iter().map(|it| Some(("agent", it)))),
+        _ => vec![None],
+    };
+    for query in queries {
+        let list = client.get_filtered::<List<AgentView>>("/v1/agents", &[], query.as_slice());
+        let Ok(list) = list.await else { break };
+        names.extend(list.items.into_iter().map(|it| (it.id, it.name)));
+    }
+    names
 }
