@@ -1,11 +1,14 @@
 //! Creates the Tokio runtime: single-threaded for a CLI command, multi-threaded for a daemon.
 
 use std::future::Future;
+use std::time::Duration;
 
 use anyhow::{Context as _, Result};
 use tokio::runtime::Builder;
 
 use crate::exit::Exit;
+
+const COLLECT_INTERVAL: Duration = Duration::from_secs(2);
 
 /// Runs a CLI command until it completes or is interrupted.
 ///
@@ -53,7 +56,21 @@ pub(crate) fn run_daemon(process: impl Future<Output = Result<Exit>>) -> Result<
         .enable_all()
         .build()
         .context("cannot start the runtime")?;
+    runtime.spawn(return_freed_memory());
     let exit = runtime.block_on(process);
     runtime.shutdown_background();
     exit
+}
+
+/// mimalloc returns freed memory to the system only during later calls, which an idle process does
+/// not make.
+async fn return_freed_memory() {
+    #[expect(unsafe_code, reason = "any thread may call it at any time")]
+    unsafe extern "C" {
+        safe fn mi_collect(force: bool);
+    }
+    loop {
+        tokio::time::sleep(COLLECT_INTERVAL).await;
+        mi_collect(false);
+    }
 }
