@@ -1,6 +1,6 @@
 //! Keeps programs from inheriting stray file descriptors and ignored or blocked signals.
 
-use std::{fs, io};
+use std::io;
 
 use rustix::process::Pid;
 
@@ -35,7 +35,7 @@ pub(super) fn reset_signals() {
 
 /// Restores the default action of ignored signals, which would stay ignored across `exec`.
 pub(super) fn stop_ignoring(should_reset: impl Fn(i32) -> bool) {
-    let status = fs::read_to_string("/proc/self/status").unwrap_or_default();
+    let status = crate::proc::read_text("/proc/self/status").unwrap_or_default();
     let ignored = parse_ignored(&status).into_iter();
     for number in ignored.filter(|number| *number != SIGPIPE && should_reset(*number)) {
         #[expect(unsafe_code, reason = "the default action installs no handler")]

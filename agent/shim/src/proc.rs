@@ -1,6 +1,7 @@
 //! Reads process information from `/proc`.
 
 use std::fs;
+use std::io::Read as _;
 use std::os::fd::AsRawFd;
 
 use crate::record::ProcessIdentity;
@@ -52,9 +53,16 @@ fn parse_stat(line: &str) -> Option<Stat> {
     })
 }
 
+/// Reads a file of `/proc`. It reports no size, so `read_to_string` would start with a few bytes.
+pub(crate) fn read_text(path: &str) -> Option<String> {
+    let mut text = String::with_capacity(4096);
+    let mut file = fs::File::open(path).ok()?.take(u64::MAX);
+    file.read_to_string(&mut text).ok().map(|_| text)
+}
+
 /// Reads the state of a process, if it exists.
 pub fn stat(pid: u32) -> Option<Stat> {
-    parse_stat(&fs::read_to_string(format!("/proc/{pid}/stat")).ok()?)
+    parse_stat(&read_text(&format!("/proc/{pid}/stat"))?)
 }
 
 /// Identifies a process by its PID and start time.
@@ -72,7 +80,7 @@ pub fn descriptor_path(file: &impl AsRawFd) -> String {
 
 /// The ID of the current boot.
 pub fn boot_id() -> String {
-    fs::read_to_string("/proc/sys/kernel/random/boot_id")
+    read_text("/proc/sys/kernel/random/boot_id")
         .map(|text| text.trim().to_owned())
         .unwrap_or_default()
 }

@@ -311,7 +311,8 @@ pub fn read_bounded(path: &Path) -> Result<Option<Vec<u8>>, RecordError> {
         Err(error) if error.kind() == std::io::ErrorKind::NotFound => return Ok(None),
         Err(error) => return Err(io(error)),
     };
-    let mut content = Vec::new();
+    // `Take` has no size hint, so an empty vector would start with reads of a few bytes.
+    let mut content = Vec::with_capacity(4096);
     file.take(MAX_RECORD + 1)
         .read_to_end(&mut content)
         .map_err(io)?;

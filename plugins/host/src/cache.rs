@@ -312,8 +312,9 @@ fn is_stale(entry: &fs::DirEntry) -> bool {
 
 /// Reads a file, unless it is larger than `limit`.
 pub(crate) fn read(path: &Path, limit: u64) -> Option<Vec<u8>> {
-    let mut content = Vec::new();
     let file = fs::File::open(path).ok()?;
+    let size = file.metadata().ok()?.len().min(limit);
+    let mut content = Vec::with_capacity(usize::try_from(size).ok()?);
     file.take(limit + 1).read_to_end(&mut content).ok()?;
     (u64::try_from(content.len()).ok()? <= limit).then_some(content)
 }
