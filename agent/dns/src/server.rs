@@ -243,13 +243,13 @@ impl Server {
 
 /// Lowers the case, and masks bytes such as `.` and `/` that a label of a service cannot have.
 fn normalize(name: &Name) -> String {
-    let mut text = String::with_capacity(name.len() + 1);
+    let mut text = Vec::with_capacity(name.len() + 1);
     for label in name {
         text.extend(label.iter().map(|byte| match byte.to_ascii_lowercase() {
-            byte @ (b'a'..=b'z' | b'0'..=b'9' | b'-' | b'_') => char::from(byte),
-            _ => '?',
+            byte @ (b'a'..=b'z' | b'0'..=b'9' | b'-' | b'_') => byte,
+            _ => b'?',
         }));
-        text.push('.');
+        text.push(b'.');
     }
-    text
+    String::from_utf8(text).unwrap_or_default()
 }

@@ -24,6 +24,8 @@ use crate::translate::{Hop, has_transfer_coding};
 use crate::{filters, headers, path};
 
 const CHALLENGE_PREFIX: &str = "/.well-known/acme-challenge/";
+/// A request ID, `Via` and three forwarding headers.
+const ADDED_HEADERS: usize = 5;
 
 /// The user's side of a request.
 pub(crate) struct Origin {
@@ -49,6 +51,8 @@ pub(crate) async fn handle(
     let is_grpc = !is_http1 && headers::is_grpc(request.headers());
     let upload = request.body().upload();
     exchange.client.shared.requests.fetch_add(1, Relaxed);
+    // If this fails, the map grows step by step.
+    let _ = request.headers_mut().try_reserve(ADDED_HEADERS);
     exchange
         .observation
         .begin_request(&mut request, &exchange.client);
