@@ -1,7 +1,7 @@
 //! Lists the fields of each mapping in a schema that normalization can add or remove. Most fields
 //! have no default, and searching them all again for each document is slow.
 
-use std::collections::HashMap;
+use std::collections::BTreeMap;
 
 use serde_json::{Map, Value};
 
@@ -10,11 +10,11 @@ use super::normalize::{ABSENT_IF_EMPTY, default_of};
 /// The names of those fields, by the address of their `properties`. It is valid for one schema,
 /// which must not change.
 #[derive(Debug, Default)]
-pub(crate) struct DefaultedFields(HashMap<usize, Vec<String>>);
+pub(crate) struct DefaultedFields(BTreeMap<usize, Vec<String>>);
 
 impl DefaultedFields {
     pub(crate) fn of(root: &Value) -> Self {
-        let (mut names, mut pending) = (HashMap::new(), vec![root]);
+        let (mut names, mut pending) = (BTreeMap::new(), vec![root]);
         while let Some(schema) = pending.pop() {
             if let Some(properties) = schema.get("properties").and_then(Value::as_object) {
                 let defaulted = properties.iter().filter(|(_, it)| {
