@@ -2,6 +2,7 @@
 
 use kelson_api_client::Client;
 use kelson_model::report::{StatusReport, TaskList};
+use kelson_model::view::{List, ObjectView};
 use kelson_testkit::Cli;
 
 use super::support::{SLEEPER, check};
@@ -36,6 +37,9 @@ fn assert_pages_are_complete(address: &str) {
         let status: StatusReport = runtime.block_on(client.pages(&[], rows)).unwrap();
         let names = Vec::from_iter(status.objects.iter().map(|it| it.name.as_str()));
         assert_eq!(names, ["logs", "daemon", "web"], "{rows}");
+        let objects: List<ObjectView> = runtime.block_on(client.pages(&[], rows)).unwrap();
+        let listed = Vec::from_iter(objects.items.iter().map(|it| it.metadata.name.as_str()));
+        assert_eq!(listed, names, "{rows}");
     }
     let unknown = [("colour", "red")];
     let tasks: TaskList = runtime.block_on(client.list(&[], &unknown)).unwrap();

@@ -100,6 +100,7 @@ fn page(state: &State, query: &AuditQuery) -> HttpResult {
         sort: query.sort.as_deref(),
         offset: query.offset,
         limit: Some(query.limit.unwrap_or(MAX_ROWS).min(MAX_ROWS)),
+        is_continued: false,
     };
     let (page, total) = paging.apply::<&AuditRecord>(
         rows.collect(),

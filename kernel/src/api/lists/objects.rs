@@ -125,9 +125,11 @@ pub(crate) fn health_rank(health: Health) -> u64 {
     }
 }
 
-/// Parses the `after` parameter, `KIND/NAMESPACE/NAME`.
-fn parse_cursor(text: &str) -> Result<ObjectKey, HttpError> {
-    let key = text.split_once('/').and_then(|(kind, rest)| {
+/// Parses the `after` parameter, `KIND/NAMESPACE/NAME`, whose kind may be in any case.
+fn parse_cursor(state: &State, text: &str) -> Result<ObjectKey, HttpError> {
+    let key = text.split_once('/').and_then(|(given, rest)| {
+        let known = state.kinds().filter(|it| it.eq_ignore_ascii_case(given));
+        let kind = known.min_by_key(|it| *it != given).unwrap_or(given);
         let (namespace, name) = rest.rsplit_once('/')?;
         Some(ObjectKey::new(kind, namespace.parse().ok()?, name))
     });
@@ -148,7 +150,8 @@ fn select<'a>(
     let syncs = AnyOf::<Sync>::parse("sync", params.sync.as_deref())?;
     let sources = AnyOf::<String>::parse("source", params.source.as_deref())?;
     let mut terms = Terms::parse(params.q.as_deref())?;
-    let after = params.after.as_deref().map(parse_cursor).transpose()?;
+    let after = params.after.as_deref().map(|it| parse_cursor(state, it));
+    let after = after.transpose()?;
     let matches = |row: &StatusRow<'a>| {
         let object = row.object;
         keys.accepts(&object.key)

@@ -31,6 +31,9 @@ pub(crate) struct Paging<'q> {
     pub(crate) sort: Option<&'q str>,
     pub(crate) offset: Option<usize>,
     pub(crate) limit: Option<usize>,
+    /// Whether it follows another page, by `after`. Counting the rest for each page of a list would
+    /// take quadratic time.
+    pub(crate) is_continued: bool,
 }
 
 impl<'q> Paging<'q> {
@@ -39,21 +42,36 @@ impl<'q> Paging<'q> {
             sort: params.sort.as_deref(),
             offset: params.offset,
             limit: params.limit,
+            is_continued: params.after.is_some(),
         }
     }
 
-    /// Returns the requested rows and, if they are a page, the number of all rows. Ties keep the
-    /// input order, reversed in a descending sort, so pages of one state never overlap.
+    /// How many of the matching rows [`Paging::apply`] needs.
+    pub(super) fn needed_rows(&self) -> usize {
+        let limit = self
+            .limit
+            .filter(|_| self.is_continued && self.sort.is_none());
+        limit.map_or(usize::MAX, |it| it.saturating_add(self.offset.unwrap_or(0)))
+    }
+
+    /// Returns the requested rows and, for a page that is not continued, the number of all rows.
+    /// Ties keep the input order, reversed in a descending sort, so pages of one state never
+    /// overlap.
     pub(crate) fn apply<'a, T: Copy>(
         &self,
         rows: Vec<T>,
         columns: &[Column<'_, 'a, T>],
     ) -> Result<(Vec<T>, Option<usize>), HttpError> {
-        let total = self.limit.or(self.offset).map(|_| rows.len());
+        let is_counted = self.limit.or(self.offset).is_some() && !self.is_continued;
+        let total = is_counted.then_some(rows.len());
         let (offset, limit) = (self.offset.unwrap_or(0), self.limit.unwrap_or(usize::MAX));
         let Some(sort) = self.sort.filter(|it| !it.is_empty()) else {
             return Ok((rows.into_iter().skip(offset).take(limit).collect(), total));
         };
+        if self.is_continued {
+            let message = "`after` cannot be combined with `sort`; use `offset`";
+            return Err(HttpError::bad_request(message));
+        }
         let name = sort.strip_prefix('-').unwrap_or(sort);
         let Some((_, key)) = columns.iter().find(|(known, _)| *known == name) else {
             let known: Vec<&str> = columns.iter().map(|(known, _)| *known).collect();

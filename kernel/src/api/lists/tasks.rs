@@ -135,18 +135,22 @@ fn select<'a>(
         rows.sort_unstable_by_key(|it| it.id());
         rows
     };
+    let mut paging = Paging::from_params(params);
     let mut rows: Vec<TaskRef<'a>> = match (agents.ids(), params.name.as_deref(), after) {
         (Some(ids), _, _) => {
             let tasks = ids.iter().flat_map(|it| state.tasks_on(*it));
             by_id(tasks.filter(matches).collect())
         }
         (None, Some(name), _) => by_id(state.tasks_named(name).filter(matches).collect()),
-        (None, None, Some(after)) => state.tasks.since(after).filter(matches).collect(),
+        (None, None, Some(after)) => {
+            let rest = state.tasks.since(after).filter(matches);
+            rest.take(paging.needed_rows()).collect()
+        }
         (None, None, None) => state.tasks.iter().filter(matches).collect(),
     };
-    let mut paging = Paging::from_params(params);
     // The rows are already ordered by ID.
-    if paging.sort.take_if(|it| matches!(*it, "id" | "-id")) == Some("-id") {
+    let is_by_id = |it: &mut &str| *it == "id" || *it == "-id" && after.is_none();
+    if paging.sort.take_if(is_by_id) == Some("-id") {
         rows.reverse();
     }
     paging.apply::<TaskRef<'a>>(
