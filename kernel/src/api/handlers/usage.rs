@@ -12,8 +12,8 @@ use kelson_model::task::TaskState;
 use kelson_model::usage::{Usage, UsageRow, UsageTotal};
 use kelson_proto::v1::stream_request::Request;
 use kelson_proto::{StreamError, v1};
+use kelson_state::TaskRef;
 use kelson_state::authz::Requester;
-use kelson_state::{State, TaskRef};
 use prost::Message as _;
 use tokio::time::{Instant, timeout_at};
 
@@ -73,10 +73,14 @@ async fn selected(
         .as_ref()
         .map(|_| params.object(&state))
         .transpose()?;
-    let tasks = running(&state, |task| {
+    let is_selected = |task: &TaskRef<'_>| {
         object.is_none_or(|it| it.key == *task.object())
             && namespaces.contains(&task.object().namespace)
-    });
+    };
+    let tasks = match object {
+        Some(it) => running(state.tasks_named(&it.key.name).filter(is_selected)),
+        None => running(state.tasks.iter().filter(is_selected)),
+    };
     // A namespace that does not exist must not get a share of the audit log.
     if !tasks.is_empty() {
         let scope = object
@@ -102,14 +106,17 @@ pub(crate) async fn for_scrape(kernel: &Kernel, uri: &Uri) -> Vec<UsageRow> {
     if is_disabled || agents.is_empty() {
         return Vec::new();
     }
-    let tasks = running(&kernel.state(), |task| agents.contains(&task.agent()));
+    let tasks = {
+        let state = kernel.state();
+        running(agents.iter().flat_map(|it| state.tasks_on(*it)))
+    };
     measure(kernel, tasks, 0, SCRAPE_TIMEOUT).await
 }
 
-fn running(state: &State, is_wanted: impl Fn(TaskRef<'_>) -> bool) -> BTreeMap<AgentId, Rows> {
+fn running<'a>(tasks: impl Iterator<Item = TaskRef<'a>>) -> BTreeMap<AgentId, Rows> {
     let mut by_agent = BTreeMap::<AgentId, Rows>::new();
-    for task in state.tasks.iter() {
-        if matches!(task.state(), TaskState::Running | TaskState::Stopping) && is_wanted(task) {
+    for task in tasks {
+        if matches!(task.state(), TaskState::Running | TaskState::Stopping) {
             let row = UsageRow {
                 id: task.id().to_string(),
                 name: task.name(),
