@@ -81,9 +81,9 @@ impl Http1Connection {
 
     pub(crate) async fn send(
         &mut self,
-        request: Request<RequestBody>,
+        request: &mut Request<RequestBody>,
     ) -> Result<Response<Incoming>, TrySendError<Request<RequestBody>>> {
-        let mut response = pin!(self.sender.try_send_request(request));
+        let mut response = pin!(self.sender.try_send_request(std::mem::take(request)));
         std::future::poll_fn(|context| self.drive(context, |it| response.as_mut().poll(it))).await
     }
 

@@ -43,7 +43,7 @@ pub(crate) struct Forward<'a> {
 impl Forward<'_> {
     pub(crate) async fn send(
         mut self,
-        mut request: Request<RequestBody>,
+        request: &mut Request<RequestBody>,
         shared: &Shared,
     ) -> Result<(Response<BackendBody>, Arc<Backend>), Rejection> {
         let is_http2 = request.version() == Version::HTTP_2;
@@ -53,9 +53,7 @@ impl Forward<'_> {
         let mut dispatch = Dispatch::new(self.balancer, &shared.config.limits.hold);
         let mut failure = Rejection::BackendFailed;
         while dispatch.has_attempts() {
-            let backend = dispatch
-                .next(preferred, &mut || buffered(&mut request))
-                .await?;
+            let backend = dispatch.next(preferred, &mut || buffered(request)).await?;
             if let Some(observation) = &mut self.observation {
                 observation.attempt(&backend);
             }
@@ -78,9 +76,9 @@ impl Forward<'_> {
             }
             if let Some(mut lease) = lease {
                 dispatch.connected();
-                let copy = is_repeatable.then(|| copy_of(&request));
+                let copy = is_repeatable.then(|| copy_of(request));
                 if let Some(interim) = self.interim.filter(|_| !is_http2) {
-                    interim.listen(&mut request);
+                    interim.listen(request);
                 }
                 let sent = tokio::select! {
                     biased;
@@ -106,7 +104,7 @@ impl Forward<'_> {
                 if !is_reused || is_http2 {
                     backend.record_failure(error.error());
                 }
-                request = error
+                *request = error
                     .take_message()
                     .or(copy)
                     .ok_or(Rejection::BackendFailed)?;

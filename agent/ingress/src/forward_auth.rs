@@ -223,7 +223,7 @@ impl Server {
             in_flight: &mut in_flight,
         };
         let sent = forward
-            .send(request.map(|_| RequestBody::default()), shared)
+            .send(&mut request.map(|_| RequestBody::default()), shared)
             .await;
         let (response, _) = sent.map_err(|it| format!("{it:?}"))?;
         let (head, body) = response.into_parts();

@@ -126,15 +126,16 @@ impl Pool {
 }
 
 impl Lease {
+    /// Sends the request, and leaves an empty one in its place.
     pub(crate) async fn send(
         &mut self,
-        request: Request<RequestBody>,
+        request: &mut Request<RequestBody>,
     ) -> Result<Response<Incoming>, Box<TrySendError<Request<RequestBody>>>> {
         match self {
             Self::Http1(connection, _) => connection.send(request).await,
             Self::Http2(sender) => {
                 http2::SendRequest::clone(sender)
-                    .try_send_request(request)
+                    .try_send_request(std::mem::take(request))
                     .await
             }
         }

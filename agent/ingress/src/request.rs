@@ -56,7 +56,9 @@ pub(crate) async fn handle(
     exchange
         .observation
         .begin_request(&mut request, &exchange.client);
-    let response = route(request, &mut exchange).await;
+    // Borrowed, because each async function that owns it adds two copies to the future.
+    let response = route(&mut request, &mut exchange).await;
+    drop(request);
     let mut response = response.unwrap_or_else(|it| reject(it, &mut exchange));
     exchange.observation.return_id(response.headers_mut());
     exchange.observation.respond(&response, is_grpc);
@@ -94,7 +96,7 @@ fn reject(rejection: Rejection, exchange: &mut Exchange) -> Response<ResponseBod
 }
 
 async fn route(
-    request: Request<RequestBody>,
+    request: &mut Request<RequestBody>,
     exchange: &mut Exchange,
 ) -> Result<Response<ResponseBody>, Rejection> {
     let (client, path) = (&exchange.client, request.uri().path());
@@ -106,7 +108,7 @@ async fn route(
         return Ok(answer_as_server(StatusCode::OK));
     }
     let origin = Origin {
-        authority: validate(&request, client)?,
+        authority: validate(request, client)?,
         is_https: headers::is_https(request.headers(), client),
         source: headers::source(request.headers(), client),
     };
@@ -121,7 +123,7 @@ async fn route(
         {
             return answer_challenge(token, client);
         }
-        let matched = host.find(&request)?;
+        let matched = host.find(request)?;
         exchange.observation.set_meter(&matched.rule.meter);
         matched
             .guards
@@ -162,14 +164,14 @@ fn enforces_https(table: &Table, name: &str, client: &Client) -> bool {
 }
 
 async fn serve(
-    mut request: Request<RequestBody>,
+    request: &mut Request<RequestBody>,
     matched: &Matched,
     origin: &Origin,
     cookies: &mut Vec<HeaderValue>,
     exchange: &mut Exchange,
 ) -> Result<Response<ResponseBody>, Rejection> {
     let (rule, client) = (&matched.rule, &exchange.client);
-    let hop = Hop::take(&mut request, &origin.authority, client)?;
+    let hop = Hop::take(request, &origin.authority, client)?;
     for name in rule.identity_headers.iter() {
         headers::remove_spellings(request.headers_mut(), name);
     }
@@ -181,7 +183,7 @@ async fn serve(
         // Boxed to keep the future of the common case small.
         if guard.authenticates()
             && let Some(denial) =
-                Box::pin(guard.authenticate(&mut request, origin, cookies, &client.shared)).await?
+                Box::pin(guard.authenticate(request, origin, cookies, &client.shared)).await?
         {
             return Ok(denial);
         }
@@ -189,15 +191,15 @@ async fn serve(
     if let Some(spec) = &rule.spec.redirect {
         return filters::redirect(spec, rule.spec.prefix(), origin, request.uri());
     }
-    if let Some(response) = count_hop(&mut request) {
+    if let Some(response) = count_hop(request) {
         return Ok(response);
     }
-    let upgraded = hop.is_websocket.then(|| upgrade::on(&mut request));
+    let upgraded = hop.is_websocket.then(|| upgrade::on(&mut *request));
     let session = rule
         .sticky
         .as_ref()
         .and_then(|it| it.backend(request.headers(), &rule.balancer));
-    hop.translate_request(&mut request, rule, &exchange.interim)?;
+    hop.translate_request(request, rule, &exchange.interim)?;
     let forward = Forward {
         balancer: &rule.balancer,
         preferred: session.as_ref(),

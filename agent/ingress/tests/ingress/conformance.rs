@@ -83,7 +83,7 @@ async fn responses_are_repaired_and_reach_a_client_that_has_half_closed() {
 #[tokio::test]
 async fn a_client_that_gives_up_cancels_its_request() {
     let (listener, address) = listen().await;
-    let proxy = Proxy::to(&[address]);
+    let proxy = Proxy::without_workers(&[address]);
     let (client, backend) = (proxy.send(GET).await, accept(&listener).await);
     advance(2).await;
     drop(client);
@@ -101,7 +101,7 @@ async fn a_client_that_gives_up_cancels_its_request() {
 async fn the_backend_decides_an_expectation_unless_it_ignores_it() {
     const PUT: &str = "PUT / HTTP/1.1\nHost: a\nExpect: 100-continue\nContent-Length: 5\n\n";
     let (listener, address) = listen().await;
-    let proxy = Proxy::to(&[address]);
+    let proxy = Proxy::without_workers(&[address]);
     let (mut client, mut backend) = (
         proxy.send(PUT).await,
         soon(listener.accept()).await.unwrap().0,
@@ -159,7 +159,7 @@ async fn an_http2_client_gets_interim_responses() {
 #[tokio::test]
 async fn a_grpc_stream_can_wait_long_for_its_first_message() {
     let (listener, address) = listen().await;
-    let proxy = Proxy::to(&[address]);
+    let proxy = Proxy::without_workers(&[address]);
     let request = Request::post("http://a/Watch")
         .header("content-type", "application/grpc")
         .body(())

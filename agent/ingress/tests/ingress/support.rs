@@ -32,6 +32,12 @@ impl Proxy {
         Self::start([service("web", endpoints), to_web(json!({}))], |_| {})
     }
 
+    /// Like [`Proxy::to`], on the test's own runtime, whose clock the test can advance.
+    pub(crate) fn without_workers(endpoints: &[SocketAddr]) -> Self {
+        let changes = [service("web", endpoints), to_web(json!({}))];
+        Self::start(changes, |it| it.workers = 0)
+    }
+
     pub(crate) fn start(
         changes: impl IntoIterator<Item = Vec<Change>>,
         configure: impl FnOnce(&mut Config),
@@ -42,7 +48,7 @@ impl Proxy {
             state_dir: directory.path().to_owned(),
             trusted_proxies: Vec::new(),
             proxy_protocol: Vec::new(),
-            workers: 0,
+            workers: 2,
             limits: Limits::default(),
             telemetry: Telemetry {
                 data_dir: directory.path().to_owned(),
