@@ -269,6 +269,8 @@ struct LaneState {
     channel: Option<Channel>,
     /// When the current run of failures began.
     failing_since: Option<Instant>,
+    /// When a failure last replaced the connection.
+    replaced_at: Option<Instant>,
     backoff: Option<Backoff>,
     retry_at: Option<Instant>,
     /// Whether the member answered the last time.
@@ -403,17 +405,19 @@ impl Link {
         let LinkState { lanes, address, .. } = &mut *state;
         let lane_state = lanes.entry(lane).or_default();
         let since = *lane_state.failing_since.get_or_insert(now);
-        let is_dead = now.duration_since(since) >= self.dead_after;
+        let is_old = |since: Instant| now.duration_since(since) >= self.dead_after;
+        let is_dead = is_old(lane_state.replaced_at.unwrap_or(since).max(since));
         if is_dead || matches!(failure, RpcFailure::Broken(_)) {
             // A black-holed connection recovers only after a TCP timeout, if at all. A new one
             // works as soon as the network does.
             lane_state.channel = None;
-            lane_state.failing_since = Some(now);
+            lane_state.replaced_at = Some(now);
         }
-        if !is_dead && !matches!(failure, RpcFailure::Unreachable(_)) {
+        if is_dead || matches!(failure, RpcFailure::Unreachable(_)) {
+            lane_state.pause(now);
+        } else if !is_old(since) {
             return;
         }
-        lane_state.pause(now);
         if lane_state.is_up.replace(false) != Some(false) {
             tracing::warn!(member = self.member, %address, ?lane, reason = %failure, "the member cannot be reached");
         }
@@ -538,6 +542,21 @@ mod tests {
         drop(link.attempt(Lane::Urgent));
         assert!(!has_channel() && link.client(Lane::Urgent).is_err());
         assert_eq!(peers.is_reachable(2), Some(false));
+    }
+
+    /// Connecting to a frozen or powered-off member times out sooner than `dead_after`.
+    #[tokio::test(start_paused = true)]
+    async fn a_peer_whose_connections_keep_breaking_is_unreachable() {
+        let (peers, _roster) = peers();
+        let link = peers.link(2, "127.0.0.1:1");
+        link.succeeded(Lane::Urgent);
+        for expected in [true, true, false, false] {
+            link.failed(Lane::Urgent, &RpcFailure::Broken("timed out".to_owned()));
+            assert_eq!(peers.is_reachable(2), Some(expected));
+            tokio::time::advance(DEAD_AFTER / 2).await;
+        }
+        link.succeeded(Lane::Urgent);
+        assert_eq!(peers.is_reachable(2), Some(true));
     }
 
     #[tokio::test]
