@@ -1,7 +1,7 @@
 //! Caches compiled components on disk. `<sha256>-<engine>.cwasm` holds the code, with its checksum
-//! in a separate file, and `….bad` records a failed compilation. `<bytes>-<engine>.functions` is
-//! the incremental cache for components of about that size, which probably share a language
-//! runtime.
+//! in a separate file. `….description` holds its answer to `describe`, and `….bad` records a failed
+//! compilation. `<bytes>-<engine>.functions` is the incremental cache for components of about that
+//! size, which probably share a language runtime.
 //!
 //! A file is used only if its checksum matches, and the same bytes are checked and used. The
 //! directory is private to the user. The cache is optional: a file that cannot be read or written
@@ -18,6 +18,7 @@ use std::os::unix::fs::{DirBuilderExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant, SystemTime};
 
+use kelson_model::framework::Limits;
 use kelson_model::id::Digest;
 use kelson_scheduler_api::ComponentLoadError;
 use serde::{Deserialize, Serialize};
@@ -29,6 +30,8 @@ use crate::precompiled;
 
 /// Maximum size of a failure record.
 const MAX_FAILURE_BYTES: u64 = 16 << 10;
+/// Maximum size of a description with its checksum.
+const MAX_DESCRIPTION_BYTES: u64 = limits::DESCRIPTION_BYTES as u64 + 64;
 /// How long another process's compilation is waited for: that process may be suspended.
 const CLAIM_WAIT: Duration = Duration::from_secs(30);
 /// How long "too costly" is remembered. The host may just have been short of memory, and the
@@ -231,6 +234,24 @@ impl CompileCache {
         }
     }
 
+    /// The answer to `describe` that this version of Kelson last got under these limits.
+    pub(crate) fn description(&self, digest: &Digest, limits: &Limits) -> Option<String> {
+        let stored = read(&self.path(digest, "description"), MAX_DESCRIPTION_BYTES)?;
+        let (sum, text) = str::from_utf8(&stored).ok()?.split_once('\n')?;
+        (sum == description_checksum(text, limits)).then(|| text.to_owned())
+    }
+
+    /// Stores a valid answer to `describe`.
+    pub(crate) fn put_description(&self, digest: &Digest, limits: &Limits, text: &str) {
+        if self.description(digest, limits).as_deref() == Some(text) {
+            return;
+        }
+        let stored = format!("{}\n{text}", description_checksum(text, limits));
+        if let Err(error) = self.write(&self.path(digest, "description"), stored.as_bytes()) {
+            tracing::debug!(component = %digest, %error, "cannot cache a component's description");
+        }
+    }
+
     fn write(&self, path: &Path, content: &[u8]) -> io::Result<()> {
         let part = self.temp_path();
         let done = fs::write(&part, content).and_then(|()| fs::rename(&part, path));
@@ -265,6 +286,7 @@ impl CompileCache {
             let lock = fs::File::open(&path).map(|file| file.try_lock());
             if !matches!(lock, Ok(Err(TryLockError::WouldBlock))) {
                 remove(&path.with_extension("sum"))?;
+                remove(&path.with_extension("description"))?;
                 remove(&path)?;
             }
         }
@@ -295,6 +317,11 @@ fn remove(path: &Path) -> io::Result<()> {
 /// must be fast, because each kernel start checks tens of megabytes.
 fn checksum(code: &[u8]) -> String {
     format!("{} {:08x}", code.len(), crc32c::crc32c(code))
+}
+
+/// Also covers what decides whether the component can be loaded at all.
+fn description_checksum(text: &str, limits: &Limits) -> String {
+    checksum(format!("{} {limits:?} {text}", env!("CARGO_PKG_VERSION")).as_bytes())
 }
 
 /// The oldest files in excess of `kept`.

@@ -199,18 +199,27 @@ impl WasmHost {
             (Residence::OnDisk { description, .. }, Some(_)) => return Ok(description.clone()),
             (Residence::OnDisk { .. } | Residence::Absent, _) => {}
         }
+        let on_disk = |content, description: &Description, pin| Residence::OnDisk {
+            content: Arc::clone(content),
+            limits: limits.clone(),
+            description: description.clone(),
+            _pin: pin,
+        };
+        if let Some(content) = kept
+            && let Some(text) = self.cache.description(digest, limits)
+            && let Ok(description) = description::parse(&text)
+            && let Some(pin) = self.cache.pin(digest)
+        {
+            *residence = on_disk(content, &description, pin);
+            self.components().insert(digest.clone(), Arc::clone(&place));
+            return Ok(description);
+        }
         let mut loaded = self
             .load_component(digest, content, limits)
             .inspect_err(|_| drop(self.components().remove(digest)))?;
         let description = loaded.description.clone();
-        tracing::info!(component = %digest, framework = %description.name, version = %description.version, "loaded a scheduler");
         *residence = match kept.and_then(|it| Some((it, loaded.pin.take()?))) {
-            Some((content, pin)) => Residence::OnDisk {
-                content: Arc::clone(content),
-                limits: limits.clone(),
-                description: description.clone(),
-                _pin: pin,
-            },
+            Some((content, pin)) => on_disk(content, &description, pin),
             None => Residence::InMemory(Arc::new(loaded)),
         };
         // Another caller's failure may have removed the slot meanwhile.
@@ -239,10 +248,14 @@ impl WasmHost {
         };
         drop(claim);
         let code = component::link(&self.engine, &compiled)?;
-        Ok(LoadedScheduler {
-            pin: self.cache.pin(digest),
-            ..self.described(code, limits)?
-        })
+        let (loaded, answer) = self.described(code, limits)?;
+        let Description { name, version, .. } = &loaded.description;
+        tracing::info!(component = %digest, framework = %name, %version, "loaded a scheduler");
+        let pin = self.cache.pin(digest);
+        if pin.is_some() {
+            self.cache.put_description(digest, limits, &answer);
+        }
+        Ok(LoadedScheduler { pin, ..loaded })
     }
 
     /// Loads a scheduler that runs outside the sandbox, as the component of this digest.
@@ -254,7 +267,7 @@ impl WasmHost {
         digest: &Digest,
         native: Arc<dyn Native>,
     ) -> Result<Description, ComponentLoadError> {
-        let loaded = self.described(Code::Native(native), &Limits::default())?;
+        let (loaded, _) = self.described(Code::Native(native), &Limits::default())?;
         let description = loaded.description.clone();
         let place = Arc::new(Mutex::new(Residence::InMemory(Arc::new(loaded))));
         self.components().insert(digest.clone(), place);
@@ -272,23 +285,25 @@ impl WasmHost {
         *self.logs.lock().unwrap_or_else(PoisonError::into_inner) = LogStore::default();
     }
 
+    /// Also returns the text of the description.
     fn described(
         &self,
         code: Code,
         limits: &Limits,
-    ) -> Result<LoadedScheduler, ComponentLoadError> {
+    ) -> Result<(LoadedScheduler, String), ComponentLoadError> {
         let described = Instance::start(&self.engine, &code, limits, self.restore)
             .and_then(|mut instance| instance.describe(self.restore))
             .map_err(|failure| ComponentLoadError::BadDescription(failure.to_string()))?;
         let description = description::parse(&described)
             .map_err(|reason| ComponentLoadError::BadDescription(text::message(&reason)))?;
-        Ok(LoadedScheduler {
+        let loaded = LoadedScheduler {
             code,
             limits: limits.clone(),
             description,
             validators: Mutex::default(),
             pin: None,
-        })
+        };
+        Ok((loaded, described))
     }
 
     /// Asks about one specification with a pooled instance. If a reused instance fails, a fresh one

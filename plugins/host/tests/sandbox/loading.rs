@@ -314,13 +314,29 @@ fn a_reason_of_any_length_is_cut() {
 #[test]
 fn a_component_loaded_on_demand_is_read_from_the_cache_at_its_first_call() {
     let folder = tempfile::tempdir().unwrap();
-    let (host, (digest, content)) = (again(folder.path()), probe());
-    let content = std::sync::Arc::new(content.clone());
-    host.load_on_demand(digest, content, &Limits::default())
-        .unwrap();
+    let (digest, content) = probe();
+    let start = |limits| {
+        let (host, content) = (again(folder.path()), std::sync::Arc::new(content.clone()));
+        host.load_on_demand(digest, content, &limits)
+            .map(|description| (host, description))
+    };
+    let (_, first) = start(Limits::default()).unwrap();
+    let stored = compiled(folder.path(), "description").remove(0);
+    let text = fs::read_to_string(&stored).unwrap();
+    fs::write(&stored, text.replace(&first.name, "other")).unwrap();
+    assert_eq!(start(Limits::default()).unwrap().1, first);
+    let tiny = Limits {
+        memory: kelson_model::quantity::Bytes(1),
+        ..Limits::default()
+    };
+    assert!(start(tiny).is_err());
+
     // Only a load notices the damage, and repairs it.
     let sum = compiled(folder.path(), "sum").remove(0);
     fs::write(&sum, "damaged").unwrap();
+    let (host, described) = start(Limits::default()).unwrap();
+    assert_eq!(described, first);
+    assert_eq!(fs::read(&sum).unwrap(), b"damaged");
     host.turn(&request("")).unwrap();
     assert_ne!(fs::read(&sum).unwrap(), b"damaged");
 }
