@@ -33,7 +33,8 @@ pub(crate) fn run(root: &Path, args: &[&str]) -> Result<()> {
         crate::packages::ensure_all(root)?;
     }
     // Together, so that both are made from the same dependencies, and nothing is built twice.
-    let programs = crate::dist::build_optimized(root, &["kelson", "kelson-bench"])?;
+    let packages = ["kelson", "kelson-bench", "kelson-example-http"];
+    let programs = crate::dist::build_optimized(root, &packages)?;
     let mut command = Command::new(programs.join("kelson-bench"));
     command.arg(name).args(rest);
     shell::run(root, &mut command)
