@@ -129,3 +129,58 @@ fn a_redis_cluster_forms_and_an_outsider_reaches_only_published_ports() -> Resul
     }
     Ok(())
 }
+
+/// A proxy that reconnects gets only the node records that have changed.
+#[test]
+fn routes_to_other_nodes_outlast_a_restart_of_all_members() -> Result<()> {
+    if !containers::enter() {
+        return Ok(());
+    }
+    let mut cluster = LanCluster::start(&LanHost::create(2)?)?;
+    let image = ImageBuilder::busybox()?
+        .push(&cluster.registry, "web:1")?
+        .reference;
+    let deploy = |cluster: &LanCluster, name: &str, host: u8| {
+        let machine = json!({"attribute": "machine", "is": format!("machine-{host}")});
+        let spec = json!({
+            "run": {"image": image, "command": "httpd", "args": ["-f"]},
+            "ports": [{"name": "http", "containerPort": 80}],
+            "placement": {"constraints": [machine]},
+        });
+        cluster.write("Service", "default", name, &spec)?;
+        cluster.settle(&cluster.repo.commit(name)?)?;
+        anyhow::Ok(Container::list(&cluster.cli, "default", name)?.remove(0))
+    };
+    let (client, server) = (
+        deploy(&cluster, "client", 0)?,
+        deploy(&cluster, "server", 1)?,
+    );
+    let target = (server.address, 80).into();
+    let connect = || {
+        in_network(&client.network, || {
+            Ok(TcpStream::connect_timeout(
+                &target,
+                Duration::from_secs(10),
+            )?)
+        })
+    };
+    LanCluster::eventually("the server listens", connect)?;
+
+    for member in 0..2 {
+        cluster.members.kill(member)?;
+    }
+    for member in 0..2 {
+        cluster.members.run(member)?;
+    }
+    cluster.members.settle()?;
+    deploy(&cluster, "later", 1)?;
+    let id = client.task["id"].as_str().unwrap();
+    LanCluster::eventually("the client's proxy has a new stream", || {
+        connect().unwrap();
+        let name = "later.default.kelson.internal";
+        cluster
+            .cli
+            .ok(&["exec", id, "--", "nslookup", "-type=a", name])
+    })?;
+    connect().map(drop)
+}
