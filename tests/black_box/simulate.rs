@@ -7,7 +7,7 @@ use std::process::{Child, Command, Stdio};
 use kelson_testkit::manifest::service;
 use kelson_testkit::processes::{self, Signal};
 use kelson_testkit::{Cli, Dev, Look, Members, TestRepo, http, programs, status, wait_for};
-use serde_json::Value;
+use serde_json::{Value, json};
 use tempfile::TempDir;
 
 use crate::cluster::{DEADLINE, file, text};
@@ -106,6 +106,9 @@ fn a_cluster_of_its_own_places_the_tasks_of_a_repository_on_fifty_agents_that_pr
     // Each has room for five of them.
     assert!(agents_of_web(&cli, 200).len() >= 40);
     assert_eq!(agents(&cli, "ready"), 50);
+    let typed = ["timeline", "--agent", "simulated-7"];
+    let timeline = cli.json(&typed).unwrap();
+    assert_eq!(timeline["metrics"]["missing"], json!([]), "{timeline}");
     wait_for("all is as git says", DEADLINE, || {
         let now = cli.status()?;
         Ok(if status::is_settled(&now, &commit) {

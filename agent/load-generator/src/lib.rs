@@ -20,6 +20,7 @@ mod rack;
 mod script;
 mod session;
 mod side_streams;
+mod streams;
 mod tasks;
 mod transport;
 

@@ -22,6 +22,7 @@ use crate::plan::Plan;
 use crate::rack::{ConnectionReport, RackConnection};
 use crate::script::{AgentScript, Script};
 use crate::side_streams::{self, NodeRecords};
+use crate::streams;
 use crate::tasks::SimulatedTasks;
 use crate::transport::{Delay, until};
 
@@ -211,7 +212,7 @@ impl SimulatedAgent {
     fn attach(&self) -> v1::Attach {
         v1::Attach {
             reads_kin: true,
-            serves_streams: false,
+            serves_streams: true,
             agent: self.agent.0,
             incarnation: self.incarnation,
             description: Some(self.description.clone()),
@@ -376,14 +377,13 @@ impl SimulatedAgent {
                     };
                     wire.send(Up::Log(nothing));
                 }
+                Some(Down::Stream(frame)) => {
+                    streams::answer(frame).for_each(|it| wire.send(Up::Stream(it)));
+                }
                 // It has no volumes and its tasks send no messages. A newer kernel may send unknown
                 // messages.
                 Some(
-                    Down::Log(_)
-                    | Down::Window(_)
-                    | Down::DeleteVolumes(_)
-                    | Down::WordAcks(_)
-                    | Down::Stream(_),
+                    Down::Log(_) | Down::Window(_) | Down::DeleteVolumes(_) | Down::WordAcks(_),
                 )
                 | None => {}
                 Some(Down::Attached(_)) => return Err(SessionExit::Member),

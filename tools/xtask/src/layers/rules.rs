@@ -175,7 +175,12 @@ pub(crate) const CRATES: &[CrateRule] = &[
     rule("kelson-images", &["kelson-model", "kelson-trust"]),
     rule(
         "kelson-load-generator",
-        &["kelson-model", "kelson-proto", "kelson-trust"],
+        &[
+            "kelson-model",
+            "kelson-proto",
+            "kelson-telemetry",
+            "kelson-trust",
+        ],
     ),
     rule(
         "kelson-plugin-host",
