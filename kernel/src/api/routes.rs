@@ -93,7 +93,7 @@ fn monitoring() -> Vec<Route> {
             .on_leader(),
         get::<MetricsHistory>("/v1/metrics/history", "Get past usage and requests")
             .query(PERIOD)
-            .query("points:integer")
+            .query("points:integer ingress:boolean")
             .to(telemetry::history),
         get::<Recommendations>("/v1/metrics/recommendations", "Recommend resource requests")
             .query(PERIOD)

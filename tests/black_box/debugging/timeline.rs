@@ -239,4 +239,16 @@ fn a_team_traces_errors_to_their_commit_after_the_agents_and_proxies_have_restar
             );
         }
     }
+
+    members.join_agent(&[]).unwrap();
+    members.kill_agent(2).unwrap();
+    let client = http::Client::with_credentials(&members.credentials()).unwrap();
+    for (query, missing) in [("", 1), ("ingress=true", 0)] {
+        let address = members.address(0).unwrap();
+        let url = format!("https://{address}/v1/metrics/history?{query}");
+        let body = client.get(&url, DEADLINE).unwrap().body;
+        let seen: Value = serde_json::from_str(&body).unwrap();
+        assert_eq!(seen["missing"].as_array().unwrap().len(), missing, "{body}");
+        assert!(sum(&seen["total"]["errors"]) >= 2.0, "{body}");
+    }
 }

@@ -131,14 +131,14 @@ pub(super) async fn ask_all<T: DeserializeOwned>(
     let wanted: Vec<_> = agents
         .values()
         .filter(|agent| {
-            // Without a report, it may have an ingress.
-            let has_ingress = agent
-                .proxy
-                .as_ref()
-                .is_none_or(|it| it.ingress.is_some() || it.ingress_tls.is_some());
+            let is_relevant = match &agent.proxy {
+                Some(it) if it.ingress.is_some() || it.ingress_tls.is_some() => true,
+                Some(_) => !only_ingress && !selection.only_ingress,
+                // Without a report, it may have an ingress.
+                None => !selection.only_ingress,
+            };
             let was_present = agent.state != AgentState::Gone || agent.state_at >= selection.since;
-            let is_candidate =
-                was_present && !agent.is_simulated() && (has_ingress || !only_ingress);
+            let is_candidate = was_present && !agent.is_simulated() && is_relevant;
             selection.agent.map_or(is_candidate, |it| it == agent.id)
         })
         .map(|it| (it.id, it.state))

@@ -37,6 +37,7 @@ struct Parameters {
     limit: Option<usize>,
     min_history: Option<Millis>,
     errors: bool,
+    ingress: bool,
     q: String,
     stale: bool,
     min_index: u64,
@@ -47,6 +48,8 @@ pub(super) struct Selection {
     pub(super) state: State,
     pub(super) scope: Scope,
     pub(super) agent: Option<AgentId>,
+    /// Whether to ask only the nodes that have reported an ingress.
+    pub(super) only_ingress: bool,
     pub(super) since: WallTime,
     /// Absent: up to the present, whatever a node's clock says.
     pub(super) until: Option<WallTime>,
@@ -112,6 +115,7 @@ impl Selection {
                 .agent
                 .map(|it| find_agent(&state, &it, reads_cluster))
                 .transpose()?,
+            only_ingress: given.ingress,
             since,
             until,
             window: Window::covering(since.0 / 1000, end.0 / 1000, points, now.0 / 1000),

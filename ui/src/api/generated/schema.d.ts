@@ -6052,6 +6052,7 @@ export interface operations {
                 stale?: boolean;
                 min_index?: number;
                 points?: number;
+                ingress?: boolean;
             };
             header?: never;
             path?: never;

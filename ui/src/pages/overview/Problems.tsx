@@ -18,7 +18,7 @@ const COLLAPSED = 6;
 
 export function Problems({ overview }: { overview: Schemas["Overview"] }) {
   const [isExpanded, setExpanded] = useState(false);
-  const recent = { namespace: useNamespace(), since: "2m", points: 12 };
+  const recent = { namespace: useNamespace(), since: "2m", points: 12, ingress: true };
   const requests = useApi("/v1/metrics/history", recent, { pollMs: 15_000, live: false });
   const all = findings(overview, requests.data?.workloads ?? []);
   const omitted = overview.problemCount - overview.problems.length;
