@@ -8,6 +8,20 @@ use anyhow::{Result, bail};
 
 use crate::shell;
 
+/// The workloads that use the servers, SDK toolchains or browser of the tests.
+const NEED_PACKAGES: &[&str] = &[
+    "autoscale",
+    "compose",
+    "density",
+    "languages",
+    "launch",
+    "network",
+    "peers",
+    "task-network",
+    "telemetry",
+    "ui",
+];
+
 /// Lists the workloads, or runs one, which reads the rest of the arguments itself; with `--quick`
 /// it is scaled down and ends soon.
 pub(crate) fn run(root: &Path, args: &[&str]) -> Result<()> {
@@ -26,10 +40,7 @@ pub(crate) fn run(root: &Path, args: &[&str]) -> Result<()> {
         bail!("no bench {name}; there are: {}", names.join(", "));
     }
     crate::setup::ensure_tools(root)?;
-    if matches!(
-        name,
-        "autoscale" | "launch" | "network" | "peers" | "task-network" | "telemetry"
-    ) {
+    if NEED_PACKAGES.contains(&name) {
         crate::packages::ensure_all(root)?;
     }
     // Together, so that both are made from the same dependencies, and nothing is built twice.
