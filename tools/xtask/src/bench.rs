@@ -48,6 +48,9 @@ pub(crate) fn run(root: &Path, args: &[&str]) -> Result<()> {
     let programs = crate::dist::build_optimized(root, &packages)?;
     let mut command = Command::new(programs.join("kelson-bench"));
     command.arg(name).args(rest);
+    if name == "backup" {
+        crate::suites::add_tools(&["restic"], root, &mut command)?;
+    }
     shell::run(root, &mut command)
 }
 

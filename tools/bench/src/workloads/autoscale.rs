@@ -90,14 +90,15 @@ pub(super) fn main() -> Result<()> {
         KUBERNETES.0.join(", ")
     );
     let mut report = Report::new("autoscale", what, options);
+    // First: the other parts end by killing their agent, whose NAT rules then still claim its ports.
+    if has("idle") {
+        idle(options, services, &mut report)?;
+    }
     if has("zero") {
         setup.start_from_zero(&mut report)?;
     }
     if has("step") {
         setup.step(&mut report)?;
-    }
-    if has("idle") {
-        idle(options, services, &mut report)?;
     }
     match trace.filter(|_| has("trace")) {
         Some(trace) => setup.trace(&trace, target, &mut report)?,

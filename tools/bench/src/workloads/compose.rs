@@ -31,10 +31,12 @@ const PRIVATE_STATE: &str = "mount -t tmpfs none /run; mount -t tmpfs none /dev/
     mkdir -p storage /var/lib/containers; mount --bind storage /var/lib/containers
     cp -a /etc/containers settings; mount --bind settings /etc/containers";
 
-/// podman's default limits exceed what some hosts allow.
+/// podman's default limits exceed what some hosts allow. The runtime is the same as Kelson's.
 const SETTINGS: &str = "[containers]
 http_proxy = false
-default_ulimits = ['nofile=1024:1024', 'nproc=1024:1024']";
+default_ulimits = ['nofile=1024:1024', 'nproc=1024:1024']
+[engine]
+runtime = 'runc'";
 
 pub(super) fn main() -> Result<()> {
     let (options, [runs]) = Options::with_sizes([("runs", 7, 2)])?;
