@@ -241,6 +241,10 @@ fn a_team_traces_errors_to_their_commit_after_the_agents_and_proxies_have_restar
     }
 
     members.join_agent(&[]).unwrap();
+    until(
+        || admin.json(&["agents"]).unwrap()["items"][2]["state"].clone(),
+        |state| state == "ready",
+    );
     members.kill_agent(2).unwrap();
     let client = http::Client::with_credentials(&members.credentials()).unwrap();
     for (query, missing) in [("", 1), ("ingress=true", 0)] {

@@ -218,10 +218,8 @@ async fn the_ingress_counts_its_own_errors_against_the_workload_across_route_cha
 #[tokio::test]
 async fn a_grpc_call_is_judged_by_its_status_in_trailers_or_headers() {
     let (listener, address) = listen().await;
-    tokio::spawn(async move {
-        let mut connection = h2::server::handshake(listener.accept().await.unwrap().0)
-            .await
-            .unwrap();
+    let serve = |socket: TcpStream| async move {
+        let mut connection = h2::server::handshake(socket).await.unwrap();
         while let Some(Ok((request, mut reply))) = connection.accept().await {
             let (place, status) = request.uri().path().rsplit_once('/').unwrap();
             let fields = http::HeaderMap::from_iter([(
@@ -236,6 +234,12 @@ async fn a_grpc_call_is_judged_by_its_status_in_trailers_or_headers() {
             if place == "/trailers" {
                 stream.send_trailers(fields).unwrap();
             }
+        }
+    };
+    // Each worker has its own connection.
+    tokio::spawn(async move {
+        while let Ok((socket, _)) = listener.accept().await {
+            tokio::spawn(serve(socket));
         }
     });
     let it = Recorded::start([service("web", &[address]), to_web(json!({}))]);
