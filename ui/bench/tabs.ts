@@ -4,10 +4,10 @@ import { once } from "node:events";
 import { existsSync, writeFileSync } from "node:fs";
 import { chromium } from "@playwright/test";
 import { launchOptions } from "../tests/support/chromium";
-import { load, newProfile, PAGES } from "./browser";
+import { load, newProfile, PAGES, setting } from "./browser";
 
-/** Tabs refresh about every 6 s at full size. */
-const MAX_AGE_MS = 10_000;
+/** The pause that the member asks for between refreshes, and time for one to start. */
+const MAX_AGE_MS = Number(setting("KELSON_UI_REFRESH_MS")) + 4000;
 
 // In production the browser does not compete with the member for a CPU. A nice value would not
 // do: Chromium resets that of its threads when it runs as root.

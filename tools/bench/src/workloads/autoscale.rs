@@ -90,7 +90,7 @@ pub(super) fn main() -> Result<()> {
         KUBERNETES.0.join(", ")
     );
     let mut report = Report::new("autoscale", what, options);
-    // First: the other parts end by killing their agent, whose NAT rules then still claim its ports.
+    // First: the other parts kill their agent, whose NAT rules then still claim its ports.
     if has("idle") {
         idle(options, services, &mut report)?;
     }

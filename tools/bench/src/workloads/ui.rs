@@ -16,9 +16,8 @@ use serde::Deserialize;
 use crate::{Cluster, Measure, Options, Report, Series, Tenant, cpu_time_of, peak_memory};
 
 const NAMESPACES: usize = 20;
-/// One scheduling sample spans at least two refreshes of every tab.
 const REVISIONS: usize = 96;
-const REVISION_PAUSE: Duration = Duration::from_millis(120);
+const MIN_REVISION_PAUSE: Duration = Duration::from_millis(120);
 const TASKS_PER_REVISION: u64 = 25;
 
 /// The output of `ui/bench/pages.ts`.
@@ -118,6 +117,14 @@ fn browser_measures(samples: Samples) -> Vec<Measure> {
     measures
 }
 
+/// How long tabs wait between refreshes, which grows with the cluster.
+fn refresh_period(cluster: &Cluster) -> Result<Duration> {
+    let (api, address) = (cluster.client.way(), cluster.address()?);
+    let cursor = api.ask(&address, "GET", "/v1/changes", "")?;
+    let pause = cursor.get("pauseMs").and_then(serde_json::Value::as_u64);
+    pause.map(Duration::from_millis).context("no pauseMs")
+}
+
 #[derive(Default)]
 struct Scheduling {
     mean_ms: Series,
@@ -128,10 +135,12 @@ impl Scheduling {
     fn sample(&mut self, cluster: &mut Cluster, namespace: &str) -> Result<()> {
         let pid = cluster.pid()?;
         let cpu = || cpu_time_of(pid).context("cannot read the member's CPU time");
+        // One sample spans at least two refreshes of every tab.
+        let pause = refresh_period(cluster)?.div_f64(REVISIONS as f64 / 2.0);
         let (started, cpu_before, mut took) = (Instant::now(), cpu()?, Duration::ZERO);
         for service in Tenant::new(namespace, REVISIONS, TASKS_PER_REVISION)?.objects() {
             took += cluster.place(&[service], TASKS_PER_REVISION)?.took();
-            std::thread::sleep(REVISION_PAUSE);
+            std::thread::sleep(pause.max(MIN_REVISION_PAUSE));
         }
         self.mean_ms.push(took.div_f64(REVISIONS as f64));
         let share = cpu()?
@@ -164,7 +173,11 @@ fn compare_scheduling(
     for (number, has_tabs) in order.take(2 * pairs).enumerate() {
         let namespace = format!("sample-{number}");
         match has_tabs {
-            true => with_tabs(tabs, || watched.sample(cluster, &namespace))?,
+            true => {
+                let period = refresh_period(cluster)?.as_millis();
+                tabs.env("KELSON_UI_REFRESH_MS", period.to_string());
+                with_tabs(tabs, || watched.sample(cluster, &namespace))?;
+            }
             false => alone.sample(cluster, &namespace)?,
         }
     }
