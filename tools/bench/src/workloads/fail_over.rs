@@ -47,12 +47,18 @@ pub(super) fn main() -> Result<()> {
     );
 
     let mut found = Found::default();
+    let peak_of = |cluster: &Cluster| {
+        let members = (0..MEMBERS).filter_map(|member| cluster.members.pid(member));
+        members.filter_map(peak_memory).max()
+    };
+    let mut peak = None;
     for round in 0..kills {
+        // A killed member takes its peak with it.
+        peak = peak.max(peak_of(&cluster));
         cluster.kill(round, &mut found)?;
     }
     cluster.members.settle()?;
-    let peaks = (0..MEMBERS).filter_map(|member| peak_memory(cluster.members.pid(member)?));
-    let peak_memory = peaks.max();
+    let peak_memory = peak.max(peak_of(&cluster));
     let tally = cluster.tally();
 
     let reference = Measure::of("a write through a follower, without failure", &found.calm);
