@@ -71,11 +71,15 @@ impl HostPorts {
     /// # Errors
     /// The caller lacks `CAP_NET_ADMIN`.
     pub fn of_agent(data_dir: &Path) -> io::Result<Vec<(Ipv4Addr, PortMapping)>> {
-        let (socket, table) = (nfnetlink::open()?, table_name(data_dir));
-        let keys = |set| elements(&socket, &table, set, host_port).map(BTreeSet::from_iter);
+        Self::of_table(&table_name(data_dir))
+    }
+
+    pub(crate) fn of_table(table: &str) -> io::Result<Vec<(Ipv4Addr, PortMapping)>> {
+        let socket = nfnetlink::open()?;
+        let keys = |set| elements(&socket, table, set, host_port).map(BTreeSet::from_iter);
         // Read twice, so that a port which is being added or removed never looks public.
         let mut restricted = keys("restricted")?;
-        let ports = elements(&socket, &table, "ports", |it| {
+        let ports = elements(&socket, table, "ports", |it| {
             host_port(it).zip(container(it))
         })?;
         restricted.extend(keys("restricted")?);

@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use kelson_agent_network::{
     HostFirewall, Network, NetworkError, PortMapping, PortScope, Published, Ruleset, Sandbox,
-    Subnet, cluster_nsswitch_conf, cluster_resolv_conf, lists_twin,
+    Subnet, cluster_nsswitch_conf, cluster_resolv_conf, lists_twin, release_orphaned_ports,
 };
 use kelson_testkit::{Look, containers, wait_for};
 
@@ -147,6 +147,36 @@ fn mappings_survive_a_late_predecessor_a_flush_and_a_restart() {
     assert!(![old.address, new.address].contains(&after.create().unwrap().address));
     after.restore(BTreeMap::new()).unwrap();
     assert_eq!(sh("nft list ruleset"), "");
+}
+
+#[test]
+fn a_port_is_released_once_its_container_and_its_agent_are_both_gone() {
+    if !containers::enter() {
+        return;
+    }
+    let (first, successor) = (network(), Path::new("successor"));
+    let [gone, running] = [(); 2].map(|()| first.create().unwrap());
+    let _server = inside(&running, || TcpListener::bind("0.0.0.0:80").unwrap());
+    let (mut stale, mut live) = (ports(&gone), ports(&running));
+    stale
+        .ports
+        .iter_mut()
+        .for_each(|it| it.scope = PortScope::Loopback);
+    live.ports.iter_mut().for_each(|it| it.host = 8081);
+    first.publish(1, stale).unwrap();
+    first.publish(2, live).unwrap();
+    let link = kelson_agent_network::interface_of(gone.address);
+    sh(&format!("busybox ip link delete {link}"));
+    release_orphaned_ports(successor).unwrap();
+    assert!(!first.repair().unwrap(), "a running agent keeps its table");
+
+    drop(first);
+    let _process = TcpListener::bind("0.0.0.0:8080").unwrap();
+    let diverted = SocketAddr::from((Ipv4Addr::LOCALHOST, 8080));
+    assert!(TcpStream::connect_timeout(&diverted, Duration::from_millis(300)).is_err());
+    release_orphaned_ports(successor).unwrap();
+    assert!(is_open(Ipv4Addr::LOCALHOST, 8080) && is_open(Ipv4Addr::LOCALHOST, 8081));
+    assert!(!sh("nft list ruleset").contains("8080"));
 }
 
 #[test]

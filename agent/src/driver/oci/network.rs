@@ -15,6 +15,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use kelson_agent_core::TaskOrder;
 use kelson_agent_network::{
     Netns, Network, NetworkError, NodeFilter, PortMapping, PortScope, Published, Subnet,
+    release_orphaned_ports,
 };
 use kelson_agent_proxy::{close_host_ports, open_host_ports};
 use kelson_model::id::TaskId;
@@ -378,6 +379,11 @@ impl Networks {
         let mut results = Vec::from_iter(standalone.into_iter().map(|it| self.update_slirp(it)));
         if self.is_routed() && self.layout.network().exists() {
             results.push(self.routed.restore(routed).map_err(io::Error::other));
+        }
+        if geteuid().is_root()
+            && let Err(error) = release_orphaned_ports(self.layout.root())
+        {
+            tracing::warn!(%error, "cannot unmap the ports that other agents have left");
         }
         results.into_iter().collect()
     }
