@@ -12,7 +12,7 @@ use crate::{commands, processes};
 #[derive(Debug, Parser)]
 #[command(
     name = "kelson",
-    version,
+    version = commands::version::description(),
     max_term_width = 110,
     disable_help_subcommand = true
 )]
@@ -242,7 +242,7 @@ pub(crate) enum CliCommand {
     /// Generate shell completions
     #[command(visible_alias = "completion")]
     Completions(commands::completions::Completions),
-    /// Print the version
+    /// Print the version and commit
     Version(commands::version::Version),
     /// Probe addresses over HTTP or TCP (used as a rollout gate)
     #[command(hide = true)]

@@ -8,7 +8,7 @@ static STAMP: &str = concat!(
     "        "
 );
 
-/// The release version, such as `0.1.0`.
+/// The release version, such as `0.2.0`.
 pub fn version() -> &'static str {
     if cfg!(feature = "faults") {
         return "1000.0.0";

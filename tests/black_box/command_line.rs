@@ -26,6 +26,26 @@ fn an_unknown_verb_is_a_matter_of_usage() {
 }
 
 #[test]
+fn the_version_names_the_commit_of_the_build() {
+    let repo = TestRepo::init().unwrap();
+    let run = |args: &[&str]| alone(&repo).run(args).unwrap().stdout;
+    let answer: Value = serde_json::from_str(&run(&["version", "-o", "json"])).unwrap();
+    let (version, commit) = (env!("CARGO_PKG_VERSION"), env!("KELSON_BUILT_FROM"));
+    assert_eq!(
+        answer,
+        serde_json::json!({"version": version, "commit": commit})
+    );
+    let line = format!("kelson {version} ({commit:.8})\n");
+    assert_eq!([run(&["version"]), run(&["--version"])], [line.as_str(); 2]);
+    let checkout = programs::workspace().unwrap();
+    if checkout.join(".git").exists() {
+        let checkout = checkout.to_str().unwrap();
+        repo.git(&["-C", checkout, "cat-file", "commit", commit])
+            .unwrap();
+    }
+}
+
+#[test]
 fn nobody_listening_is_exit_code_three() {
     let repo = TestRepo::init().unwrap();
     let outcome = alone(&repo).run(&["status"]).unwrap();

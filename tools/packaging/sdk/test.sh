@@ -5,7 +5,7 @@
 set -eux
 dist=$(realpath "$1") language=$2
 source=$(realpath "$(dirname "$0")/../../../sdk")
-version=$(kelson --version | cut -d' ' -f2)
+version=$(sed -n 's/^version = "\(.*\)"/\1/p' "$source/rust/Cargo.toml")
 work=$(mktemp -d)
 trap 'rm -rf "$work"' EXIT
 (cd "$dist" && sha256sum --check --quiet SHA256SUMS)

@@ -51,7 +51,7 @@ impl ClusterSpec {
 /// Identifies a Kelson binary.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct ProgramName {
-    /// The output of `kelson version`.
+    /// The version that `kelson version` reports, without the commit.
     pub version: String,
     /// The sha256 of its file.
     pub digest: Digest,

@@ -12,8 +12,8 @@ use anyhow::{Context, Result};
 use super::output::{epoch, tar_gz, write};
 use crate::shell;
 
-/// The version of every SDK is that of the workspace.
-const VERSION: &str = env!("CARGO_PKG_VERSION");
+/// The version of every SDK. A test compares it with their manifests.
+const VERSION: &str = "0.1.0";
 
 /// Writes the packages of all SDKs to the output directory.
 pub(super) fn pack(root: &Path, output: &Path) -> Result<()> {
@@ -181,6 +181,16 @@ fn packaged_parent(pom: &str) -> Result<String> {
 mod tests {
     #![expect(clippy::unwrap_used, reason = "tests")]
     use super::*;
+
+    /// Cargo treats 0.2 as incompatible, and would refuse a project that requires 0.1.
+    #[test]
+    fn all_sdks_have_one_version_that_is_compatible_with_the_first() {
+        let sdk = crate::workspace_root().unwrap().join("sdk");
+        let read = |file| fs::read_to_string(sdk.join(file)).unwrap();
+        assert!(read("rust/Cargo.toml").contains(&format!("\nversion = \"{VERSION}\"")));
+        assert!(read("js/package.json").contains(&format!("\"version\": \"{VERSION}\"")));
+        assert!(VERSION.starts_with("0.1."));
+    }
 
     #[test]
     fn the_packaged_parent_pom_has_a_version_and_ignores_the_extracted_sdk() {

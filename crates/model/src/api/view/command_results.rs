@@ -85,6 +85,9 @@ pub struct InitResult {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct VersionInfo {
-    /// `0.1.0`.
+    /// `0.2.0`.
     pub version: String,
+    /// The commit that the binary was built from, if it is known.
+    #[serde(default)]
+    pub commit: Option<String>,
 }
