@@ -113,14 +113,20 @@ pub fn build_faulty_kelson() -> Result<()> {
 /// The cargo that runs this program, without what that has told it about its own package: the
 /// build script of ring watches these variables, and all that stands on it would be built again.
 pub fn cargo() -> Command {
-    let mut cargo = Command::new(std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into()));
+    outside_cargo(std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into()))
+}
+
+/// A program without the variables that cargo has set for this one.
+#[must_use]
+pub fn outside_cargo(program: impl AsRef<std::ffi::OsStr>) -> Command {
+    let mut command = Command::new(program);
     for (name, _) in std::env::vars_os() {
         let is = |begin: &&str| name.as_encoded_bytes().starts_with(begin.as_bytes());
         if ["CARGO_PKG_", "CARGO_MANIFEST_", "OUT_DIR"].iter().any(is) {
-            cargo.env_remove(name);
+            command.env_remove(name);
         }
     }
-    cargo
+    command
 }
 
 /// Builds, from a source in C, what answers a program in place of the system where `LD_PRELOAD`

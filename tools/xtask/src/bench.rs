@@ -6,6 +6,7 @@ use std::process::Command;
 
 use anyhow::{Result, bail};
 
+use crate::dist::{Platform, build_optimized};
 use crate::shell;
 
 /// The workloads that use the servers, SDK toolchains or browser of the tests.
@@ -45,7 +46,8 @@ pub(crate) fn run(root: &Path, args: &[&str]) -> Result<()> {
     }
     // Together, so that both are made from the same dependencies, and nothing is built twice.
     let packages = ["kelson", "kelson-bench", "kelson-example-http"];
-    let programs = crate::dist::build_optimized(root, &packages)?;
+    // Without a commit, which would make each stored result relink the binary.
+    let programs = build_optimized(root, Platform::Host, "", &packages)?;
     let mut command = Command::new(programs.join("kelson-bench"));
     command.arg(name).args(rest);
     if name == "backup" {

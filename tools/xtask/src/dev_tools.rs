@@ -1,7 +1,7 @@
 //! Test tools and linters: from `PATH`, or else installed from conda-forge into `target/`.
 
 use std::ffi::OsString;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use anyhow::{Context as _, Result};
@@ -10,11 +10,13 @@ use crate::shell;
 
 /// Each tool and the version to install.
 const VERSIONS: &[(&str, &str)] = &[
+    ("actionlint", "1.7"),
     ("cargo-deny", "0.19"),
     ("cargo-nextest", "0.9"),
     ("docker-compose", "5.5"),
     ("helm", "4.2"),
     ("mdbook", "0.5"),
+    ("qemu-execve-aarch64", "10.2"),
     ("restic", "0.18"),
     ("ruff", "0.16"),
     ("shellcheck", "0.11"),
@@ -58,4 +60,13 @@ pub(crate) fn find(root: &Path, tool: &str) -> Result<OsString> {
     // First, because what `PATH` has under this name does not start.
     let folders = std::iter::once(programs).chain(std::env::split_paths(&inherited));
     Ok(std::env::join_paths(folders)?)
+}
+
+/// Like [`find`], and returns the tool's own path.
+pub(crate) fn locate(root: &Path, tool: &str) -> Result<PathBuf> {
+    let path = find(root, tool)?;
+    let mut files = std::env::split_paths(&path).map(|it| it.join(tool));
+    files
+        .find(|it| it.is_file())
+        .with_context(|| format!("{tool} is not installed"))
 }

@@ -121,6 +121,7 @@ pub(crate) fn run(root: &Path) -> Result<()> {
     let files = Files::select(all, &std::fs::read_to_string(root.join(".ci/lint-exempt"))?)?;
     let mut outcomes = vec![
         check(root, "shellcheck", &files.shell),
+        check(root, "actionlint", &[]),
         check(root, "mdbook", &["build"]),
         check(
             root,

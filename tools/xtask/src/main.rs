@@ -12,6 +12,7 @@ mod dist;
 mod layers;
 mod lint;
 mod packages;
+mod release_check;
 mod setup;
 mod shell;
 mod suites;
@@ -29,8 +30,8 @@ Usage: cargo xtask TASK
 
   test [FILTER…]        set up what is missing, then run the tests of the whole workspace
        [--full]         also run every slow suite
-       [--suite NAME]…  run these slow suites alone: languages, upgrade, stability, release, ui
-  lint                  check non-Rust files, licences of dependencies and the manual
+       [--suite NAME]…  run these slow suites alone; CONTRIBUTING.md lists them
+  lint                  check non-Rust files, workflows, licences of dependencies and the manual
   demo [--check]        play the acts on a cluster of its own; then stay up, or with --check end
        [--act NAME]…    play the first act and these only
        [--built]        with the programs as they were built last, by the tests for example
@@ -42,6 +43,13 @@ Usage: cargo xtask TASK
                         from a release build or from this binary
        [--no-sdks]      leave out the SDK packages
        [--sdks]         build only the SDK packages, which need no release build
+       [--arm64]        cross-build for arm64, into target/dist-arm64
+       [--check]        then run a cluster with the packed binary, under QEMU if necessary
+  release-check         run what has not passed at this commit: .ci/run, each slow suite and dist
+       [STEP…]          run these steps, also if they have passed
+       [--since COMMIT] accept results from that commit onwards, after a fix
+       [--status]       print the results and run nothing
+       [--list]         print the names of the steps as JSON
   layers                check who imports whom, and what stands in a core
   bench [NAME [--quick] [--scale SHARE] [--SIZE N]…]
                         list the benches, or run one (release build)
@@ -67,6 +75,7 @@ fn run(args: &[String]) -> Result<ExitCode> {
         ["chaos", rest @ ..] => chaos::run(&root, rest)?,
         ["packages"] => packages::ensure_all(&root)?,
         ["dist", rest @ ..] => dist::run(&root, rest)?,
+        ["release-check", rest @ ..] => release_check::run(&root, rest)?,
         ["lint"] => lint::run(&root)?,
         ["layers"] => layers::run(&root)?,
         ["bench", rest @ ..] => bench::run(&root, rest)?,

@@ -21,15 +21,13 @@ pub(crate) fn ensure_tools(root: &Path) -> Result<()> {
             "{compiler} is not on PATH; libgit2 is built from source and needs a C compiler (Debian: apt-get install gcc libc6-dev)"
         );
     }
-    ensure_guest_target(root)
+    ensure_target(root, GUEST_TARGET)
 }
 
 /// Builds what is started as a process: `kelson` and the example server. Says how long it takes
 /// where nothing has been built yet.
 pub(crate) fn build_programs(root: &Path) -> Result<()> {
-    let target = std::env::var_os("CARGO_TARGET_DIR")
-        .map_or_else(|| root.join("target"), |given| root.join(given));
-    if !target.join("debug/kelson").is_file() {
+    if !shell::target_dir(root).join("debug/kelson").is_file() {
         eprintln!(
             "building kelson and its dependencies: the first build takes five to fifteen minutes on two cores\n(cargo pauses at kelson-plugins-bundle while it builds the built-in schedulers)"
         );
@@ -46,21 +44,23 @@ pub(crate) fn build_programs(root: &Path) -> Result<()> {
     )
 }
 
-fn ensure_guest_target(root: &Path) -> Result<()> {
+/// Adds Rust's standard library for a target, if it is missing.
+pub(crate) fn ensure_target(root: &Path, target: &str) -> Result<()> {
     let libraries = shell::output(
         root,
-        Command::new("rustc").args(["--print", "target-libdir", "--target", GUEST_TARGET]),
+        Command::new("rustc").args(["--print", "target-libdir", "--target", target]),
     )?;
     if has_std(Path::new(libraries.trim())) {
         return Ok(());
     }
     if !shell::has("rustup") {
         bail!(
-            "the target {GUEST_TARGET} is not installed, and rustup, which could add it, is not on PATH (https://rustup.rs)"
+            "the target {target} is not installed, and rustup, which could add it, is not on PATH (https://rustup.rs)"
         );
     }
-    shell::run(root, Command::new("rustup").args(["target", "add", GUEST_TARGET]))
-        .with_context(|| format!("the target {GUEST_TARGET} is needed to build the schedulers; without a network it cannot be added"))
+    shell::run(root, Command::new("rustup").args(["target", "add", target])).with_context(|| {
+        format!("the build needs the target {target}, which cannot be added without a network")
+    })
 }
 
 /// Does the folder hold a compiled standard library?

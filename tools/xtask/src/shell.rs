@@ -1,10 +1,15 @@
 //! Running other programs.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
 use anyhow::{Context, Result, bail};
 pub(crate) use kelson_testkit::programs::cargo;
+
+/// Cargo's target directory.
+pub(crate) fn target_dir(root: &Path) -> PathBuf {
+    root.join(std::env::var_os("CARGO_TARGET_DIR").unwrap_or_else(|| "target".into()))
+}
 
 /// Is there such a program that answers to `--version`?
 pub(crate) fn has(program: &str) -> bool {

@@ -1,7 +1,7 @@
 //! Stages the installed files and packs them as a Debian package and a tarball.
 //!
 //! *Guarantees*: the same binary, commit and archiving tools give the same bytes. *Assumes* a
-//! Debian or Ubuntu host that can run the binary, which prints its own help and completions.
+//! Debian or Ubuntu host that can run or emulate the binary, which prints its help and completions.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -10,6 +10,7 @@ use std::process::Command;
 use anyhow::{Context, Result};
 
 use super::output::{epoch, tar_gz, write};
+use super::platform::Platform;
 use super::{licenses, manual};
 use crate::shell;
 
@@ -49,13 +50,14 @@ const COMPLETIONS: [(&str, &str); 3] = [
 const CONFIGURATION: &str = "etc/kelson/kelson.env";
 
 /// Writes the Debian package and the tarball of a binary to the output directory.
-pub(super) fn pack(root: &Path, binary: &Path, output: &Path) -> Result<()> {
+pub(super) fn pack(root: &Path, platform: Platform, binary: &Path, output: &Path) -> Result<()> {
     let work = output.join("work");
     fs::create_dir_all(&work)?;
-    let version = shell::output(root, Command::new(binary).arg("--version"))?;
+    let version = shell::output(root, platform.command(root, binary)?.arg("--version"))?;
     let version = version.split_whitespace().nth(1);
     let release = Release {
         root: root.to_owned(),
+        platform,
         version: version.context("the binary prints no version")?.to_owned(),
         epoch: epoch(root)?,
         work,
@@ -68,6 +70,7 @@ pub(super) fn pack(root: &Path, binary: &Path, output: &Path) -> Result<()> {
 
 struct Release {
     root: PathBuf,
+    platform: Platform,
     version: String,
     /// The modification time of every packed file.
     epoch: String,
@@ -83,12 +86,15 @@ impl Release {
         for (source, path) in SHARED {
             write(&prefix.join(path), fs::read(self.root.join(source))?)?;
         }
-        licenses::collect(&self.root, &prefix.join("share/doc/kelson/third-party"))?;
+        let third_party = prefix.join("share/doc/kelson/third-party");
+        licenses::collect(&self.root, self.platform, &third_party)?;
         let configuration = fs::read(self.root.join("tools/packaging/kelson.env"))?;
         write(&self.work.join("tree").join(CONFIGURATION), configuration)?;
         // Help shows the values of some variables, and wraps to the terminal.
-        let kelson =
-            |args: &[&str]| shell::output(&self.work, Command::new(binary).env_clear().args(args));
+        let kelson = |args: &[&str]| {
+            let mut kelson = self.platform.command(&self.root, binary)?;
+            shell::output(&self.work, kelson.args(args))
+        };
         for (name, path) in COMPLETIONS {
             write(&prefix.join(path), kelson(&["completions", name])?)?;
         }
@@ -104,8 +110,13 @@ impl Release {
     fn debian_package(&self) -> Result<()> {
         // dpkg-shlibdeps runs only in a source package.
         write(&self.work.join("debian/control"), "")?;
-        let libraries = self.tool("dpkg-shlibdeps -O tree/usr/bin/kelson")?;
-        let architecture = self.tool("dpkg --print-architecture")?;
+        let architecture = match self.platform {
+            Platform::Host => self.tool("dpkg --print-architecture")?,
+            Platform::CrossArm64 => "arm64".to_owned(),
+        };
+        let libraries = self.tool(&format!(
+            "env DEB_HOST_ARCH={architecture} dpkg-shlibdeps -O tree/usr/bin/kelson"
+        ))?;
         let files = self.tool("find tree -type f -printf %s\\n")?;
         let sizes = files.lines().filter_map(|it| it.parse::<u64>().ok());
         let kibibytes: u64 = sizes.map(|it| it.div_ceil(1024)).sum();
@@ -139,7 +150,11 @@ impl Release {
 
     /// Consumes the tree. The archive's one directory has the layout of `/usr/local`.
     fn tarball(&self) -> Result<()> {
-        let name = format!("kelson-{}-{}-linux", self.version, std::env::consts::ARCH);
+        let name = format!(
+            "kelson-{}-{}-linux",
+            self.version,
+            self.platform.architecture()
+        );
         let prefix = self.work.join(&name);
         fs::rename(self.work.join("tree/usr"), &prefix)?;
         // An example, so that unpacking an upgrade cannot overwrite the node's configuration.

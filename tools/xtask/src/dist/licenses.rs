@@ -12,6 +12,7 @@ use anyhow::{Context, Result, ensure};
 use serde_json::Value;
 
 use super::output::write;
+use super::platform::Platform;
 use crate::shell;
 
 /// How the names of licence files begin, in lower case.
@@ -25,12 +26,16 @@ const NAMES: [&str; 6] = [
 ];
 
 /// Writes the licences of the crates, Rust's standard library and the web UI to a directory.
-pub(super) fn collect(root: &Path, folder: &Path) -> Result<()> {
+pub(super) fn collect(root: &Path, platform: Platform, folder: &Path) -> Result<()> {
     let rustc = |what| shell::output(root, Command::new("rustc").args(["--print", what]));
     let rust = Path::new(rustc("sysroot")?.trim()).join("share/doc/rust");
     let mut cargo = shell::cargo();
     cargo.args(["metadata", "--locked", "--format-version=1"]);
-    cargo.args(["--filter-platform", rustc("host-tuple")?.trim()]);
+    let host = rustc("host-tuple")?;
+    cargo.args([
+        "--filter-platform",
+        platform.target().unwrap_or(host.trim()),
+    ]);
     let metadata = serde_json::from_str(&shell::output(root, &mut cargo)?)?;
     let crates = notices(&linked(&metadata), &rust.join("licenses"))?;
     write(&folder.join("crates.txt"), crates)?;

@@ -8,8 +8,10 @@ mod manual;
 mod output;
 #[cfg(test)]
 mod package_tests;
+mod platform;
 #[cfg(test)]
 mod sdk_tests;
 mod sdks;
 
 pub(crate) use command::{build_optimized, run};
+pub(crate) use platform::Platform;

@@ -9,6 +9,7 @@ use kelson_testkit::{Dev, TestRepo, programs};
 
 use super::archives::pack;
 use super::output::write_checksums;
+use super::platform::Platform;
 use crate::shell;
 
 const PACKAGES: &str = "busybox-static ca-certificates docker-registry git iproute2 kexec-tools \
@@ -54,7 +55,7 @@ fn from_install_to_purge(agent_user: &str) {
     let mut strip = Command::new("strip");
     strip.arg(programs::kelson().unwrap()).arg("-o");
     shell::run(&root, strip.arg(&binary)).unwrap();
-    pack(&root, &binary, &output).unwrap();
+    pack(&root, Platform::Host, &binary, &output).unwrap();
     write_checksums(&output).unwrap();
     let mut vm = Vm::builder()
         .packages(&PACKAGES.split(' ').collect::<Vec<_>>())

@@ -1,0 +1,16 @@
+#!/bin/sh
+# Usage: unshare --map-root-user --mount sh emulate.sh QEMU COMMAND...
+# Runs a command that can start arm64 programs. The binfmt_misc table belongs to the new user
+# namespace, so the host's does not change.
+set -eu
+table=/proc/sys/fs/binfmt_misc
+if grep -q 4294967295 /proc/self/uid_map || ! mount -t binfmt_misc none $table; then
+    echo "emulation needs a user namespace of its own, and Linux 6.7 or later" >&2
+    exit 1
+fi
+# A 64-bit, little-endian ELF executable or shared object for machine 0xb7.
+magic='\x7fELF\x02\x01\x01\x00\x00\x00\x00\x00\x00\x00\x00\x00\x02\x00\xb7\x00'
+mask='\xff\xff\xff\xff\xff\xff\xff\x00\xff\xff\xff\xff\xff\xff\xff\xff\xfe\xff\xff\xff'
+printf '%s' ":arm64:M::$magic:$mask:$1:PO" >$table/register
+shift
+exec "$@"
