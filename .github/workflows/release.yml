@@ -1,5 +1,5 @@
 # Builds the packages for both architectures, and those of the SDKs.
-# A tag also gets a draft release.
+# A tag also gets a draft release, if its commit passes the other workflows.
 name: release
 
 on:
@@ -11,6 +11,12 @@ permissions:
   contents: read
 
 jobs:
+  ci:
+    uses: ./.github/workflows/ci.yml
+
+  slow-suites:
+    uses: ./.github/workflows/nightly.yml
+
   build:
     strategy:
       matrix:
@@ -27,13 +33,13 @@ jobs:
         run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
       - name: Install the toolchain of rust-toolchain.toml
         run: rustup toolchain install
-      - run: cargo xtask dist --no-sdks
+      - run: cargo xtask dist --no-sdks --check
       - name: Check that the tag names the binary's version
         if: github.ref_type == 'tag'
-        run: test "$(target/optimized/dist/kelson --version)" = "kelson ${GITHUB_REF_NAME#v}"
+        run: test "v$(target/optimized/dist/kelson --version | cut -d' ' -f2)" = "$GITHUB_REF_NAME"
       - uses: actions/upload-artifact@v4
         with:
-          name: ${{ matrix.runner }}
+          name: packages-${{ matrix.runner }}
           path: target/dist/
           if-no-files-found: error
 
@@ -51,19 +57,20 @@ jobs:
       - run: cargo xtask dist --sdks
       - uses: actions/upload-artifact@v4
         with:
-          name: sdks
+          name: packages-sdks
           path: target/dist/
           if-no-files-found: error
 
   publish:
     if: github.ref_type == 'tag'
-    needs: [build, sdks]
+    needs: [ci, slow-suites, build, sdks]
     runs-on: ubuntu-24.04
     permissions:
       contents: write
     steps:
       - uses: actions/download-artifact@v4
         with:
+          pattern: packages-*
           path: builds
       - name: Merge and verify the checksums
         run: |
