@@ -96,18 +96,30 @@ async fn a_volume_that_outgrows_its_size_keeps_its_data_and_waits_for_a_larger_s
 
 #[test]
 fn the_task_that_fills_the_memory_of_the_agents_cgroup_is_evicted() {
-    // A process of its own, because it changes its cgroup.
-    if !kelson_testkit::containers::enter() {
+    // A process of its own, because it changes its cgroup. A guest runs this test alone.
+    if !kelson_testkit::vm::is_guest() && !kelson_testkit::containers::enter() {
         return;
     }
     let pid = std::process::id();
     let own = sh("sed -n 's/^[0-9]*:memory://p' /proc/self/cgroup");
-    if own.is_empty() {
-        return kelson_testkit::skip("there is no cgroup v1 memory controller");
+    let (home, parent, limit) = if own.is_empty() {
+        // In cgroup v2, only the root can have both processes and children with limits.
+        let own = sh("sed -n 's/^0:://p' /proc/self/cgroup");
+        let root = "/sys/fs/cgroup".to_owned();
+        (format!("{root}{}", own.trim()), root, "memory.max")
+    } else {
+        let own = format!("/sys/fs/cgroup/memory{}", own.trim());
+        (own.clone(), own, "memory.limit_in_bytes")
+    };
+    let group = format!("{parent}/pressure-{pid}");
+    if std::fs::create_dir(&group).is_err() || !std::fs::exists(format!("{group}/{limit}")).unwrap()
+    {
+        drop(std::fs::remove_dir(&group));
+        return kelson_testkit::skip("no memory cgroup can be created here");
     }
-    let group = format!("/sys/fs/cgroup/memory{}/pressure-{pid}", own.trim());
     sh(&format!(
-        "mkdir {group}; cd {group}; echo 400M >memory.limit_in_bytes; echo {pid} >cgroup.procs"
+        "cd {group}; echo 400M >{limit}; echo {pid} >cgroup.procs
+        [ ! -e memory.swap.max ] || echo 0 >memory.swap.max"
     ));
     block_on(async {
         let (kernel, directory) = (FakeKernel::start().await, tempfile::tempdir().unwrap());
@@ -122,7 +134,7 @@ fn the_task_that_fills_the_memory_of_the_agents_cgroup_is_evicted() {
         assert_eq!(kernel.seen().last(1).unwrap().state, TaskState::Running);
         agent.stop(ShutdownMode::StopTasks).await;
     });
-    std::fs::write(format!("{group}/../cgroup.procs"), pid.to_string()).unwrap();
+    std::fs::write(format!("{home}/cgroup.procs"), pid.to_string()).unwrap();
     block_on(crate::support::wait_for("the cgroup is empty", || {
         std::fs::remove_dir(&group).ok()
     }));

@@ -42,6 +42,7 @@ fn in_a_vm_tasks_and_limits_survive_restarts_upgrades_and_oom_kills() {
         "/tests --ignored systemd:: || { journalctl --lines=60; exit 1; }",
         // In a scope, as in a container, tasks stay below the agent's own cgroup.
         "CI=true systemd-run --scope --property=Delegate=yes /tests --test-threads=1 limits::",
+        "CI=true /tests pressure::the_task_that_fills_the_memory",
     ] {
         let output = vm.run(command).unwrap();
         assert!(!output.contains(" 0 passed"), "{output}");

@@ -11,18 +11,18 @@ use serde_json::Value;
 
 use crate::cluster::{Cluster, DEADLINE, file, pid, text};
 
-/// The memory limit file of a task's group (version 1 of control groups); nothing where none is
-/// enforced.
+/// The memory limit file of a task's cgroup, v1 or v2; nothing where none is enforced.
 fn memory_limit(pid: u32) -> Option<PathBuf> {
     let groups = fs::read_to_string(format!("/proc/{pid}/cgroup")).ok()?;
-    let line = groups
-        .lines()
-        .find(|line| line.split(':').nth(1) == Some("memory"))?;
-    let group = line.splitn(3, ':').nth(2)?;
-    let path = PathBuf::from(format!(
-        "/sys/fs/cgroup/memory{group}/memory.limit_in_bytes"
-    ));
-    (group.contains("kelson") && path.is_file()).then_some(path)
+    groups.lines().find_map(|line| {
+        let (controller, group) = line.split_once(':')?.1.split_once(':')?;
+        let path = PathBuf::from(match controller {
+            "memory" => format!("/sys/fs/cgroup/memory{group}/memory.limit_in_bytes"),
+            "" => format!("/sys/fs/cgroup{group}/memory.max"),
+            _ => return None,
+        });
+        (group.contains("kelson") && path.is_file()).then_some(path)
+    })
 }
 
 #[test]
@@ -30,9 +30,7 @@ fn a_memory_limit_changed_by_hand_is_put_back_and_reported() {
     let (cluster, _) = Cluster::with(&[("web", service("web"))]);
     let task = cluster.dev.running("Service/web").unwrap().remove(0);
     let Some(limit) = memory_limit(pid(&task)) else {
-        kelson_testkit::skip(
-            "no memory limit of control groups version 1 is enforced on this machine",
-        );
+        kelson_testkit::skip("no memory limit is enforced on this machine");
         return;
     };
     let before = fs::read_to_string(&limit).unwrap();
