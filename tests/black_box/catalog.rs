@@ -15,8 +15,12 @@ fn cli(folder: &std::path::Path) -> Cli {
 fn assert_level(package: &str, tests: &[&str], level: &str) {
     let path = crate::packages::drill::drill_path();
     let has_slirp = std::env::split_paths(&path).any(|it| it.join("slirp4netns").is_file());
-    if !rustix::process::geteuid().is_root() && (tests.is_empty() || !has_slirp) {
-        return skip("a package's whole suite needs root, and one test root or slirp4netns");
+    let has_tun = std::fs::File::options()
+        .write(true)
+        .open("/dev/net/tun")
+        .is_ok();
+    if !rustix::process::geteuid().is_root() && (tests.is_empty() || !has_slirp || !has_tun) {
+        return skip("this needs root; a single test also runs with slirp4netns and /dev/net/tun");
     }
     let folder = tempfile::tempdir().unwrap();
     let mut command = cli(folder.path()).command(&["package", "test", package, "-o", "json"]);

@@ -39,9 +39,9 @@ fn the_version_names_the_commit_of_the_build() {
     assert_eq!([run(&["version"]), run(&["--version"])], [line.as_str(); 2]);
     let checkout = programs::workspace().unwrap();
     if checkout.join(".git").exists() {
-        let checkout = checkout.to_str().unwrap();
-        repo.git(&["-C", checkout, "cat-file", "commit", commit])
-            .unwrap();
+        let mut git = std::process::Command::new("git");
+        git.args(["cat-file", "-e", commit]).current_dir(checkout);
+        assert!(git.status().unwrap().success(), "{commit} is unknown");
     }
 }
 

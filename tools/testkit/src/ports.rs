@@ -27,7 +27,9 @@ impl PortRange {
     /// # Errors
     /// When there is none.
     pub fn take() -> Result<PortRange> {
-        let folder: PathBuf = std::env::temp_dir().join("kelson-testkit-ports");
+        // Per user, who could not open the lock files of another.
+        let user = rustix::process::geteuid().as_raw();
+        let folder: PathBuf = std::env::temp_dir().join(format!("kelson-testkit-ports-{user}"));
         std::fs::create_dir_all(&folder)
             .with_context(|| format!("cannot make {}", folder.display()))?;
         // Where to begin depends on the process, so that ranges are not all handed out again at
