@@ -10,7 +10,7 @@ use std::process::Command;
 use anyhow::{Context, Result};
 
 use super::output::{epoch, tar_gz, write};
-use super::platform::Platform;
+use super::platform::{CROSS_PREFIX, Platform};
 use super::{licenses, manual};
 use crate::shell;
 
@@ -110,13 +110,21 @@ impl Release {
     fn debian_package(&self) -> Result<()> {
         // dpkg-shlibdeps runs only in a source package.
         write(&self.work.join("debian/control"), "")?;
-        let architecture = match self.platform {
-            Platform::Host => self.tool("dpkg --print-architecture")?,
-            Platform::CrossArm64 => "arm64".to_owned(),
+        let dependencies = "dpkg-shlibdeps -O tree/usr/bin/kelson";
+        let (architecture, libraries) = match self.platform {
+            Platform::Host => (
+                self.tool("dpkg --print-architecture")?,
+                self.tool(dependencies)?,
+            ),
+            Platform::CrossArm64 => {
+                let found = self.tool(&format!(
+                    "env DEB_HOST_ARCH=arm64 {dependencies} -l{CROSS_PREFIX}/lib"
+                ))?;
+                // A node has the native packages, not those of the cross toolchain.
+                let native = found.replace("-arm64-cross", "").replace(":arm64", "");
+                ("arm64".to_owned(), native)
+            }
         };
-        let libraries = self.tool(&format!(
-            "env DEB_HOST_ARCH={architecture} dpkg-shlibdeps -O tree/usr/bin/kelson"
-        ))?;
         let files = self.tool("find tree -type f -printf %s\\n")?;
         let sizes = files.lines().filter_map(|it| it.parse::<u64>().ok());
         let kibibytes: u64 = sizes.map(|it| it.div_ceil(1024)).sum();

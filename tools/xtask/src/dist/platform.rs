@@ -10,7 +10,7 @@ use crate::{dev_tools, setup, shell};
 const ARM64: &str = "aarch64-unknown-linux-gnu";
 const CROSS_COMPILER: &str = "aarch64-linux-gnu-gcc";
 /// Where Debian's cross toolchain keeps the C library.
-const CROSS_PREFIX: &str = "/usr/aarch64-linux-gnu";
+pub(super) const CROSS_PREFIX: &str = "/usr/aarch64-linux-gnu";
 const EMULATOR: &str = "qemu-execve-aarch64";
 
 /// What the binary is built for.
@@ -84,8 +84,8 @@ impl Platform {
             "sh",
             "tools/packaging/emulate.sh",
         ]);
-        unshare.arg(dev_tools::locate(root, EMULATOR)?).arg("sh");
-        unshare.env("QEMU_LD_PREFIX", CROSS_PREFIX);
+        unshare.arg(dev_tools::locate(root, EMULATOR)?);
+        unshare.args([CROSS_PREFIX, "sh"]);
         Ok(unshare)
     }
 }
