@@ -1,7 +1,7 @@
 //! Removes the port mappings that other agents of this host have left behind.
 //!
 //! An agent's table outlives it, so that its containers stay reachable. If they end too, and the
-//! agent never returns, the table would keep diverting their ports from whoever binds them next.
+//! agent never returns, the table would keep diverting their ports from the next listener.
 
 use std::path::Path;
 
