@@ -237,9 +237,13 @@ fn another_users_repository_is_rejected_with_a_fix() {
         kelson_testkit::skip("only root can give a repository away");
         return;
     }
-    let config = git2::Config::open_default().unwrap();
-    if config.get_string("safe.directory").is_ok() {
-        kelson_testkit::skip("this machine's git configuration trusts folders of others");
+    let (config, mut trusts_all) = (git2::Config::open_default().unwrap(), false);
+    let trusted = config.multivar("safe.directory", None).unwrap();
+    trusted
+        .for_each(|it| trusts_all |= it.value_bytes() == b"*")
+        .unwrap();
+    if trusts_all {
+        kelson_testkit::skip("git's safe.directory is * on this machine");
         return;
     }
     let error = GitSource::open(&repository.path, None, None).unwrap_err();
