@@ -9,6 +9,7 @@ use anyhow::{Context as _, Result, bail, ensure};
 use kelson_testkit::programs;
 
 use super::checkout;
+use super::claim::Claim;
 use super::results::{Outcome, Results};
 use super::steps::{self, Step};
 use crate::shell;
@@ -43,27 +44,42 @@ pub(super) fn check(root: &Path, folder: &Path, steps: &[Step], args: &[&str]) -
         }
     }
     fs::create_dir_all(folder)?;
-    let mut results = Results::open(&folder.join("results"), checkout::since(root, first)?)?;
+    let accepted = checkout::since(root, first)?;
+    // Read anew each time, because other checks append to it.
+    let read_results = || Results::open(&folder.join("results"), accepted.clone());
     let selected = match named.is_empty() {
         true => Vec::from_iter(steps),
         false => named.clone(),
     };
+    let mut elsewhere = Vec::new();
     if !is_status {
-        results.lock()?;
         let commit = checkout::clean_head(root)?;
         for step in &selected {
-            if !named.is_empty() || !results.has_passed(step.name) {
+            let is_due = |results: &Results| !named.is_empty() || !results.has_passed(step.name);
+            if !is_due(&read_results()?) {
+                continue;
+            }
+            let Some(_claim) = Claim::take(folder, step)? else {
+                eprintln!("{} is running in another release-check", step.name);
+                elsewhere.push(step.name);
+                continue;
+            };
+            let mut results = read_results()?;
+            if is_due(&results) {
                 results.record(step.name, run_step(root, folder, step, &commit)?)?;
                 eprintln!("{}", results.row(step.name));
             }
         }
     }
+    let results = read_results()?;
     println!("{:20} {:9} {:8} {:>8}", "STEP", "RESULT", "COMMIT", "TIME");
     for step in &selected {
         println!("{}", results.row(step.name));
     }
     let names = selected.iter().map(|it| it.name);
-    let open = Vec::from_iter(names.filter(|it| !results.has_passed(it)));
+    // An earlier result does not answer a request to run a step again.
+    let is_unanswered = |name: &str| !named.is_empty() && elsewhere.contains(&name);
+    let open = Vec::from_iter(names.filter(|it| !results.has_passed(it) || is_unanswered(it)));
     ensure!(open.is_empty(), "not passed: {}", open.join(", "));
     Ok(())
 }

@@ -5,6 +5,7 @@
 //! uncommitted changes, and a missing prerequisite is a failure.
 
 mod checkout;
+mod claim;
 mod command;
 mod results;
 mod steps;

@@ -52,12 +52,6 @@ impl Results {
         })
     }
 
-    /// Fails if another check is running, because the two would disturb each other's tests.
-    pub(super) fn lock(&self) -> Result<()> {
-        let locked = self.file.try_lock();
-        locked.context("another release-check is running in this checkout")
-    }
-
     pub(super) fn record(&mut self, step: &str, outcome: Outcome) -> Result<()> {
         let word = if outcome.has_passed {
             "passed"
@@ -87,13 +81,6 @@ impl Results {
         };
         let (commit, minutes) = (&outcome.commit, outcome.seconds.div_ceil(60));
         format!("{step:20} {result:9} {commit:.8} {minutes:4} min")
-    }
-}
-
-impl Drop for Results {
-    fn drop(&mut self) {
-        // Closing would not release it while a forked child still has the descriptor.
-        drop(self.file.unlock());
     }
 }
 

@@ -5,6 +5,7 @@ use std::fs;
 
 use kelson_testkit::TestRepo;
 
+use super::claim::Claim;
 use super::command::check;
 use super::steps::{self, Step};
 
@@ -28,6 +29,7 @@ impl Checkout {
                 name,
                 script,
             ],
+            is_exclusive: name == "a",
         };
         let steps = [
             step("a", "[ $CI = true ]"),
@@ -84,6 +86,35 @@ fn changed_files_give_no_result_and_the_check_resumes_after_them() {
     assert!(ran.is_empty() && error.contains("stray"), "{error}");
     it.0.remove("stray").unwrap();
     assert_eq!(it.check("", &[]), outcome("bc", ""));
+}
+
+#[test]
+fn a_step_that_another_check_runs_is_left_to_it() {
+    let it = Checkout::new();
+    it.check("false", &[]);
+    let running = Step {
+        name: "b",
+        command: Vec::new(),
+        is_exclusive: false,
+    };
+    let claim = || Claim::take(&it.0.path().join("target"), &running).unwrap();
+    let other = claim().unwrap();
+    assert_eq!(it.check("", &[]), outcome("", "not passed: b"));
+    assert_eq!(it.check("", &["b", "c"]), outcome("c", "not passed: b"));
+    drop(other);
+    assert_eq!(it.check("", &[]), outcome("b", ""));
+    let _other = claim().unwrap();
+    assert_eq!(it.check("", &["b"]), outcome("", "not passed: b"));
+}
+
+#[test]
+fn an_exclusive_step_keeps_others_out() {
+    let it = Checkout::new();
+    it.check("", &[]);
+    let folder = it.0.path().join("target");
+    let _ci = Claim::take(&folder, &steps::all()[0]).unwrap();
+    let lock = fs::File::open(folder.join("checkout.lock")).unwrap();
+    assert!(lock.try_lock_shared().is_err());
 }
 
 #[test]
