@@ -125,6 +125,28 @@ async fn a_framework_rejection_is_reported_at_its_field() {
 }
 
 #[tokio::test]
+async fn a_problem_without_a_field_blames_no_value() {
+    use crate::load::validator::{Problem, Validator};
+
+    struct Broken;
+    impl Validator for Broken {
+        fn validate(&self, _: &kelson_model::object::ObjectKey, _: &Spec) -> Vec<Problem> {
+            let (pointer, message) = (String::new(), "cannot load it".to_owned());
+            vec![Problem { pointer, message }]
+        }
+    }
+    let mut harness = Harness::new();
+    harness.validator = std::sync::Arc::new(Broken);
+    harness.start();
+    let commit = harness.commit(&[("web.yaml", service("web", 1))]);
+    harness.reported(&commit).await;
+    harness.kernel.inspect(|state| {
+        let hint = &state.source.errors[0].hint;
+        assert!(hint.ends_with("or in the Service scheduler"), "{hint}");
+    });
+}
+
+#[tokio::test]
 async fn a_rejected_change_is_revalidated_once_the_object_is_gone() {
     use super::fake_kernel::Kernel;
     use crate::load::validator::{Problem, Validator};
