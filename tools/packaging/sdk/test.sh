@@ -25,7 +25,8 @@ rm -r .kelson
 case $language in
 rust)
     tar -xf "$dist/kelson-sdk-$version.crate" -C "$work"
-    sed -i "s|\.kelson/sdk|$work/kelson-sdk-$version|" Cargo.toml
+    # Released projects require this version.
+    sed -i "s|\.kelson/sdk\"|$work/kelson-sdk-$version\", version = \"0.1\"|" Cargo.toml
     unit_tests() { cargo test; }
     ;;
 python)
