@@ -17,7 +17,8 @@ jobs:
     container:
       image: rust:1-bookworm
       options: --privileged --init --cgroupns=host
-      volumes: [/dev:/dev]
+      # An overlay's upper directory cannot be on the container's own overlay.
+      volumes: [/dev:/dev, /tmp:/tmp, /var/tmp:/var/tmp]
     timeout-minutes: 90
     steps:
       - uses: actions/checkout@v4
@@ -28,4 +29,4 @@ jobs:
         with:
           path: ~/.cache/kelson/ci
           key: crates-${{ hashFiles('Cargo.lock', 'Cargo.toml', 'rust-toolchain.toml') }}
-      - run: .ci/run
+      - run: .ci/in-root-cgroup.sh .ci/run

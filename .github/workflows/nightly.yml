@@ -40,7 +40,7 @@ jobs:
     container:
       image: rust:1-bookworm
       options: --privileged --init --cgroupns=host
-      volumes: [/dev:/dev]
+      volumes: [/dev:/dev, /tmp:/tmp, /var/tmp:/var/tmp]
     timeout-minutes: 240
     env:
       CARGO_INCREMENTAL: "0"
@@ -53,7 +53,7 @@ jobs:
           fetch-depth: 0
           persist-credentials: false
       - uses: ./.github/actions/prerequisites
-      - run: cargo xtask release-check "$STEP"
+      - run: .ci/in-root-cgroup.sh cargo xtask release-check "$STEP"
       - uses: actions/upload-artifact@v4
         if: failure() || cancelled()
         with:

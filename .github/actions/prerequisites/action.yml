@@ -18,3 +18,5 @@ runs:
         git config --global --add safe.directory "$GITHUB_WORKSPACE"
         rustup toolchain install
         .ci/prerequisites.sh
+        # Rootless containers need user namespaces, which an Ubuntu host restricts.
+        sysctl --ignore --write kernel.apparmor_restrict_unprivileged_userns=0
