@@ -17,6 +17,15 @@ use crate::shell;
 /// How many of its last lines a failed step shows.
 const TAIL: usize = 60;
 
+/// With these, tests run fewer or other cases, or accept any output.
+const NARROWING_VARIABLES: [&str; 5] = [
+    "KELSON_BLESS",
+    "KELSON_DRILL",
+    "KELSON_POLICY_SEED",
+    "KELSON_REORGANIZATION_SEED",
+    "KELSON_SEEDS",
+];
+
 pub(crate) fn run(root: &Path, args: &[&str]) -> Result<()> {
     let steps = steps::all();
     if args == ["--list"] {
@@ -92,6 +101,9 @@ fn run_step(root: &Path, folder: &Path, step: &Step, commit: &str) -> Result<Out
     let mut command = programs::outside_cargo(program);
     // A test that lacks a prerequisite then fails.
     command.args(args).env("CI", "true").current_dir(root);
+    for variable in NARROWING_VARIABLES {
+        command.env_remove(variable);
+    }
     command.stdin(Stdio::null()).stdout(log.try_clone()?);
     let status = command.stderr(log).status();
     let has_passed = status
