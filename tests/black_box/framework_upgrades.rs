@@ -154,7 +154,7 @@ fn a_trap_is_recorded_and_replayed_and_its_workload_is_skipped() {
     let saving = [&replay[..], &["--save", "turns", "-o", "wide"]].concat();
     let told = cluster.dev.ok(&saving).unwrap();
     assert!(
-        told.contains("launch slot 19") && told.contains("void: trapped"),
+        told.contains("launch slot 19") && told.contains("aborted: trapped"),
         "{told}"
     );
     let stepped = cluster

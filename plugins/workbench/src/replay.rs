@@ -132,7 +132,7 @@ fn describe_input(request: &TurnRequest, is_restored: bool) -> String {
 
 /// Describes each effect of an outcome in one line.
 fn describe_outcome(outcome: &TurnOutcome, fault: Option<&str>) -> Vec<String> {
-    let mut all: Vec<String> = fault.iter().map(|it| format!("void: {it}")).collect();
+    let mut all: Vec<String> = fault.iter().map(|it| format!("aborted: {it}")).collect();
     all.extend(outcome.operations.iter().map(operation));
     all.extend(outcome.writes.iter().map(write));
     all.extend(

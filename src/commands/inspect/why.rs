@@ -165,6 +165,9 @@ pub(crate) fn lines(answer: &WhyReport, palette: Palette) -> String {
     for line in &answer.lines {
         let reason = match line.reason.as_str() {
             "AsItShouldBe" => palette.paint(Tint::Good, "No problems (AsItShouldBe)"),
+            "NoRoom" => palette.paint(Tint::Warn, "Insufficient capacity (NoRoom)"),
+            "GivesWay" => palette.paint(Tint::Warn, "Preempted (GivesWay)"),
+            "MakesRoom" => palette.paint(Tint::Warn, "Preempting (MakesRoom)"),
             "TurnDue" | "TurnUnderWay" | "WaitsForChange" | "WaitsForTime" => {
                 palette.paint(Tint::Dim, "Scheduler")
             }
@@ -221,7 +224,7 @@ mod tests {
             "lines": [{"reason": "NoRoom", "message": "no agent has 4 cpus"}]});
         assert_eq!(
             lines(&serde_json::from_value(answer).unwrap(), Palette::plain()),
-            "  NoRoom: no agent has 4 cpus\n"
+            "  Insufficient capacity (NoRoom): no agent has 4 cpus\n"
         );
     }
 }

@@ -9,9 +9,15 @@ import { LinkedMessage } from "@/pages/cluster/LinkedMessage";
 /** The reasons that report normal scheduler activity, and not a problem. */
 const ROUTINE = ["TurnDue", "TurnUnderWay", "WaitsForChange", "WaitsForTime"];
 
+const LABELS = new Map([
+  ["AsItShouldBe", "No problems"],
+  ["NoRoom", "Insufficient capacity"],
+  ["GivesWay", "Preempted"],
+  ["MakesRoom", "Preempting"],
+]);
+
 function label(reason: string): string {
-  if (reason === "AsItShouldBe") return "No problems";
-  return ROUTINE.includes(reason) ? "Scheduler" : humanize(reason);
+  return LABELS.get(reason) ?? (ROUTINE.includes(reason) ? "Scheduler" : humanize(reason));
 }
 
 /** The answer of `kelson why`, which also covers objects that were rejected or removed. */
