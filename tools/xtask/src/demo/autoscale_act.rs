@@ -5,7 +5,7 @@ use std::time::Instant;
 use anyhow::{Result, ensure};
 use kelson_testkit::{Look, autoscaled, traffic};
 
-use super::container_act::{registry, unless_unavailable};
+use super::container_act::{registry_with_network, unless_unavailable};
 use super::stage::Stage;
 
 const POLICY: &str = "min: 0, max: 20, concurrency: 1, scaleDownAfter: 3s";
@@ -13,7 +13,8 @@ const CLIENTS: usize = 30;
 
 /// Moves the Route to another host afterwards, because a later act uses `localhost`.
 pub(crate) fn autoscale(stage: &mut Stage) -> Result<()> {
-    let prepared = registry(stage).and_then(|it| Ok((autoscaled::push_image(&it)?, it)));
+    let prepared =
+        registry_with_network(stage).and_then(|it| Ok((autoscaled::push_image(&it)?, it)));
     let Some((image, _registry)) = unless_unavailable(prepared)? else {
         return Ok(());
     };

@@ -1,7 +1,9 @@
 //! The act that runs a container.
 
+use std::fs::File;
+
 use anyhow::{Context, Result, ensure};
-use kelson_testkit::containers::{ImageBuilder, Registry};
+use kelson_testkit::containers::{ImageBuilder, Registry, is_root};
 use kelson_testkit::programs;
 
 use super::stage::Stage;
@@ -52,11 +54,20 @@ pub(super) fn unless_unavailable<T>(prepared: Result<T>) -> Result<Option<T>> {
 }
 
 /// Starts a registry if the agent can run containers.
-pub(super) fn registry(stage: &Stage) -> Result<Registry> {
+fn registry(stage: &Stage) -> Result<Registry> {
     let agents = stage.dev.json(&["agents"])?;
     let runtime = agents.pointer("/items/0/attributes/driver.oci");
     runtime.context("the agent has no container runtime; see docs/guides/containers.md")?;
     Registry::start()
+}
+
+/// Starts a registry if the agent can also give containers a network of their own.
+pub(super) fn registry_with_network(stage: &Stage) -> Result<Registry> {
+    if !is_root() {
+        let device = File::options().read(true).write(true).open("/dev/net/tun");
+        device.context("rootless container networks need access to /dev/net/tun")?;
+    }
+    registry(stage)
 }
 
 /// Returns the registry and the image's reference, or what this machine lacks.

@@ -1,10 +1,12 @@
 //! The act that serves a web tier and its database at one URL.
 
+use std::process::Command;
+
 use anyhow::{Result, ensure};
 use kelson_testkit::containers::Registry;
 use kelson_testkit::{Look, traffic, two_tier};
 
-use super::container_act::{registry, unless_unavailable};
+use super::container_act::{registry_with_network, unless_unavailable};
 use super::stage::Stage;
 
 /// Deploys `examples/two-tier`, and updates its web tier under load.
@@ -41,10 +43,12 @@ pub(crate) fn two_tier(stage: &mut Stage) -> Result<()> {
 }
 
 fn prepare(stage: &Stage) -> Result<Registry> {
-    let registry = registry(stage)?;
+    let registry = registry_with_network(stage)?;
+    let can_map = "command -v newuidmap && grep -Eq \"^($(id -un)|$(id -u)):\" /etc/subuid";
+    let probe = Command::new("sh").args(["-c", can_map]).output()?;
     ensure!(
-        kelson_testkit::containers::is_root() || crate::shell::has("newuidmap"),
-        "rootless PostgreSQL needs subordinate user IDs; install uidmap"
+        kelson_testkit::containers::is_root() || probe.status.success(),
+        "rootless PostgreSQL needs uidmap, and subordinate user IDs in /etc/subuid"
     );
     two_tier::write(&stage.repo, &registry, "default/shop")?;
     Ok(registry)
