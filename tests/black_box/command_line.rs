@@ -160,6 +160,29 @@ fn validate_fixes_what_is_certain_and_shows_faults_to_machines() {
 }
 
 #[test]
+fn a_named_path_outside_the_manifest_directory_gets_a_warning() {
+    let repo = TestRepo::init().unwrap();
+    let manifest = service("web").yaml();
+    repo.write("kelson/shop/web.yaml", &manifest).unwrap();
+    let misspelled = manifest.replace("instances", "instnaces");
+    repo.write("production/web.yaml", misspelled).unwrap();
+    let said = |words: &[&str]| alone(&repo).run(words).unwrap().stderr;
+    let warning = "reading kelson/, not production/; select that with --path production";
+    for command in ["validate", "render"] {
+        for path in ["production", "production/web.yaml"] {
+            assert!(said(&[command, path]).contains(warning), "{command} {path}");
+        }
+        for path in [".", "kelson", "kelson/shop/web.yaml"] {
+            assert_eq!(said(&[command, path]), "", "{command} {path}");
+        }
+    }
+    assert_eq!(
+        said(&["validate", "production", "--path", "production"]),
+        "--fix also needs --path production\n"
+    );
+}
+
+#[test]
 fn validate_checks_the_variables_of_a_template_file() {
     let repo = TestRepo::init().unwrap();
     let job = "apiVersion: kelson/v1\nkind: Job\nmetadata: {name: a}\n\

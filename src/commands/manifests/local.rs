@@ -12,13 +12,16 @@ use kelson_model::object::{Namespace, ObjectKey};
 use kelson_model::spec::Spec;
 use kelson_model::view::FrameworkRow;
 use kelson_plugin_host::{HostConfig, WasmHost, command_cache_dir};
-use kelson_reconciler::source::{GitSource, ManifestLocation, ManifestSource, open_repository};
+use kelson_reconciler::source::{
+    GitSource, ManifestLocation, ManifestSource, WorkTree, open_repository,
+};
 use kelson_reconciler::{Components, LoadOptions, ManifestChecker, Problem};
 use kelson_reconciler_core::manifest::FRAMEWORK;
 use kelson_reconciler_server::validate_spec;
 use kelson_scheduler_api::SchedulerHost;
 
 use crate::exit::Failure;
+use crate::output::{eprint_line, sanitize};
 use crate::processes::compile::compiler;
 
 /// Selects the manifests.
@@ -62,6 +65,33 @@ impl ManifestFlags {
     /// The directory, repository or commit does not exist.
     pub(crate) fn open(&self) -> Result<Arc<dyn ManifestSource>> {
         Ok(self.location().open()?)
+    }
+
+    /// Warns if `repo` is outside the manifest directory, which a result would then seem to cover.
+    ///
+    /// # Errors
+    /// The manifests cannot be listed.
+    pub(crate) fn warn_if_outside(&self, source: &dyn ManifestSource) -> Result<()> {
+        // A bare repository has no directories to name.
+        let (None, Ok(tree)) = (&self.path, WorkTree::open(&self.repo, None)) else {
+            return Ok(());
+        };
+        let (named, root) = (self.repo.canonicalize()?, tree.root().canonicalize()?);
+        let folder = match named.parent() {
+            Some(parent) if named.is_file() => parent,
+            _ => &named,
+        };
+        let directory = source.files()?.directory.clone();
+        if let Ok(folder) = folder.strip_prefix(root)
+            && !folder.as_os_str().is_empty()
+            && !folder.starts_with(&*directory)
+        {
+            let folder = folder.display();
+            eprint_line(&sanitize(&format!(
+                "warning: reading {directory}/, not {folder}/; select that with --path {folder}"
+            )));
+        }
+        Ok(())
     }
 }
 

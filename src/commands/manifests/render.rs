@@ -27,6 +27,7 @@ pub(crate) struct Render {
 
 pub(crate) fn run(arguments: &Render, context: &Context) -> Result<Exit> {
     let (source, schedulers) = (arguments.place.open()?, open_checker()?);
+    arguments.place.warn_if_outside(source.as_ref())?;
     let load = |overlay: Option<&str>| -> Result<DesiredState> {
         let checked = schedulers.check(
             source.as_ref(),

@@ -6,7 +6,7 @@ use kelson_model::report::Validation;
 use kelson_model::source::Fault;
 use kelson_model::text::pluralize;
 use kelson_node_lifecycle::files;
-use kelson_reconciler::source::{ManifestSource as _, WorkTree};
+use kelson_reconciler::source::{ManifestSource, WorkTree};
 use kelson_reconciler::validation;
 use kelson_reconciler_core::manifest::{Kinds, fix};
 use kelson_reconciler_core::render::replacement;
@@ -36,27 +36,25 @@ pub(crate) struct Validate {
 pub(crate) fn run(arguments: &Validate, context: &Context) -> Result<Exit> {
     let _progress = Progress::start("Validating");
     let schedulers = open_checker()?;
-    let check = || -> Result<(Validation, Kinds)> {
-        let source = arguments.place.open()?;
+    let check = |source: &dyn ManifestSource| -> Result<(Validation, Kinds)> {
         let Some(overlay) = &arguments.place.overlay else {
-            return anyhow::Ok(schedulers.check_all(source.as_ref())?);
+            return anyhow::Ok(schedulers.check_all(source)?);
         };
-        let checked = schedulers.check(
-            source.as_ref(),
-            &Default::default(),
-            overlay_options(Some(overlay)),
-        )?;
+        let checked =
+            schedulers.check(source, &Default::default(), overlay_options(Some(overlay)))?;
         let mut found = validation(&checked.desired);
         found
             .warnings
-            .extend(kelson_reconciler::extension_warnings(source.as_ref())?);
+            .extend(kelson_reconciler::extension_warnings(source)?);
         Ok((found, checked.kinds))
     };
-    let (mut validation, kinds) = check()?;
+    let source = arguments.place.open()?;
+    let (mut validation, kinds) = check(source.as_ref())?;
+    arguments.place.warn_if_outside(source.as_ref())?;
     if arguments.fix && !validation.valid {
         let tree = WorkTree::open(&arguments.place.repo, arguments.place.path.as_deref())?;
         if apply_fixes(&tree, &kinds)? {
-            (validation, _) = check()?;
+            (validation, _) = check(arguments.place.open()?.as_ref())?;
         }
     }
     if arguments.fix {
@@ -64,6 +62,12 @@ pub(crate) fn run(arguments: &Validate, context: &Context) -> Result<Exit> {
         errors
             .chain(&mut validation.warnings)
             .for_each(mark_fix_skipped);
+    }
+    let mut fixes = validation.errors.iter().flat_map(|it| &it.replacement);
+    if let Some(path) = &arguments.place.path
+        && fixes.any(|it| it.certain)
+    {
+        eprint_line(&sanitize(&format!("--fix also needs --path {path}")));
     }
     if validation.files == 0 {
         let directory = match &arguments.place.path {
