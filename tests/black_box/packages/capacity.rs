@@ -4,6 +4,9 @@ use super::{Fixture, idle};
 
 #[test]
 fn a_shortage_behind_a_one_off_task_is_reported() {
+    if !rustix::process::geteuid().is_root() {
+        return kelson_testkit::skip("etcd needs cluster DNS; run as root");
+    }
     let it = Fixture::new();
     let revision = it
         .repo
