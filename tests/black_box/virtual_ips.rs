@@ -185,8 +185,8 @@ fn slow_containers_of_the_two_tier_example_update_under_load_without_root() -> R
         kelson_testkit::skip("install uidmap");
     } else if containers::enter() {
         sh(PRIVATE_ETC)?;
-        sh("echo 'tester:x:4321:4321::/:/bin/sh' >> /etc/passwd
-            echo tester:100000:65536 | tee /etc/subuid /etc/subgid")?;
+        sh("echo 'kelson-4321:x:4321:4321::/:/bin/sh' >> /etc/passwd
+            echo kelson-4321:100000:65536 | tee /etc/subuid /etc/subgid")?;
         let (registry, repo) = (Registry::start()?, TestRepo::init()?);
         two_tier::write(&repo, &registry, "default")?;
         let dev = start_rootless(&repo, true)?;

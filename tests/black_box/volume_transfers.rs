@@ -351,7 +351,7 @@ fn slow_data_owners_survive_moves_between_root_and_rootless_agents() -> Result<(
     // The helper has put files of this mount namespace in place of the node's.
     shell(
         Path::new("/dev/net"),
-        "echo 4322:300000:65536 >>ids; echo other:x:4322:4322::/:/bin/sh >>passwd",
+        "echo 4322:300000:65536 >>ids; echo kelson-4322:x:4322:4322::/:/bin/sh >>passwd",
     )?;
     for (name, user) in [("one", 4321), ("two", 4322)] {
         shell(

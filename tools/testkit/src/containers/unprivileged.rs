@@ -14,7 +14,7 @@ use crate::{command, programs};
 const WRAPPER: &str = "/dev/net/kelson";
 const DEVICE: &str = "mount -t tmpfs none /dev/net; mknod -m 666 /dev/net/tun c 10 200";
 const SUBORDINATE_IDS: &str = "cd /dev/net; echo 4321:200000:65536 >ids
-    echo tester:x:4321:4321::/:/bin/sh | cat /etc/passwd - >passwd; chmod 644 ids passwd
+    echo kelson-4321:x:4321:4321::/:/bin/sh | cat /etc/passwd - >passwd; chmod 644 ids passwd
     mount --bind ids /etc/subuid; mount --bind ids /etc/subgid; mount --bind passwd /etc/passwd";
 
 /// Returns a program for [`crate::DevBuilder::program`] that runs the cluster as the user 4321.
