@@ -112,7 +112,7 @@ fn an_exclusive_step_keeps_others_out() {
     let it = Checkout::new();
     it.check("", &[]);
     let folder = it.0.path().join("target");
-    let _ci = Claim::take(&folder, &steps::all()[0]).unwrap();
+    let _ci = Claim::take(&folder, steps::all().first().unwrap()).unwrap();
     let lock = fs::File::open(folder.join("checkout.lock")).unwrap();
     assert!(lock.try_lock_shared().is_err());
 }
