@@ -54,7 +54,7 @@ pub(super) fn check(root: &Path, folder: &Path, steps: &[Step], args: &[&str]) -
     }
     fs::create_dir_all(folder)?;
     let accepted = checkout::since(root, first)?;
-    // Read anew each time, because other checks append to it.
+    // Read again each time, because other checks append to it.
     let read_results = || Results::open(&folder.join("results"), accepted.clone());
     let selected = match named.is_empty() {
         true => Vec::from_iter(steps),
