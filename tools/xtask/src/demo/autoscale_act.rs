@@ -2,11 +2,11 @@
 
 use std::time::Instant;
 
-use anyhow::{Result, ensure};
+use anyhow::{Context as _, Result, ensure};
 use kelson_testkit::{Look, autoscaled, traffic};
 
-use super::container_act::{registry_with_network, unless_unavailable};
-use super::stage::Stage;
+use super::container_act::registry_with_network;
+use super::stage::{Stage, Unavailable};
 
 const POLICY: &str = "min: 0, max: 20, concurrency: 1, scaleDownAfter: 3s";
 const CLIENTS: usize = 30;
@@ -15,9 +15,7 @@ const CLIENTS: usize = 30;
 pub(crate) fn autoscale(stage: &mut Stage) -> Result<()> {
     let prepared =
         registry_with_network(stage).and_then(|it| Ok((autoscaled::push_image(&it)?, it)));
-    let Some((image, _registry)) = unless_unavailable(prepared)? else {
-        return Ok(());
-    };
+    let (image, _registry) = prepared.context(Unavailable)?;
     let manifest = autoscaled::manifest(&image, "500ms", POLICY);
     stage.repo.write(autoscaled::FILE, manifest)?;
     println!("   autoscale: {{{POLICY}}}");

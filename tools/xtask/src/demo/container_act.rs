@@ -6,7 +6,7 @@ use anyhow::{Context, Result, ensure};
 use kelson_testkit::containers::{ImageBuilder, Registry, is_root};
 use kelson_testkit::programs;
 
-use super::stage::Stage;
+use super::stage::{Stage, Unavailable};
 
 const FILE: &str = "kelson/boxed.yaml";
 const TEXT: &str = "hello from a container";
@@ -14,9 +14,7 @@ const TEXT: &str = "hello from a container";
 /// Builds an image, pushes it to a registry on loopback, and deploys it. The Service stays, and
 /// restarts from the image cache.
 pub(crate) fn container(stage: &mut Stage) -> Result<()> {
-    let Some((_registry, image)) = unless_unavailable(prepare(stage))? else {
-        return Ok(());
-    };
+    let (_registry, image) = prepare(stage).context(Unavailable)?;
     stage.saw(&format!("built and pushed {image}"));
     let manifest = format!(
         "apiVersion: kelson/v1
@@ -40,17 +38,6 @@ spec:
     ensure!(first.trim() == "server", "PID 1 is {first}");
     stage.saw("the server is PID 1 of its own namespace");
     Ok(())
-}
-
-/// Prints why an act is skipped. In CI that is an error.
-pub(super) fn unless_unavailable<T>(prepared: Result<T>) -> Result<Option<T>> {
-    match prepared {
-        Err(error) if !kelson_testkit::is_ci() => {
-            println!("   skipped: {error:#}");
-            Ok(None)
-        }
-        other => other.map(Some),
-    }
 }
 
 /// Starts a registry if the agent can run containers.

@@ -6,7 +6,7 @@ use std::time::Instant;
 use anyhow::{Context, Result, bail};
 use kelson_testkit::programs;
 
-use super::stage::Stage;
+use super::stage::{Stage, Unavailable};
 use super::{acts, stay};
 use crate::setup;
 
@@ -47,7 +47,7 @@ pub(crate) fn run(root: &Path, args: &[&str]) -> Result<()> {
     let started = Instant::now();
     let mut stage = Stage::raise(root)?;
     println!("The web UI is at {}/ui/", stage.dev.address());
-    let mut played = 0;
+    let (mut passed, mut skipped) = (0, 0);
     for (number, act) in acts::ACTS.iter().enumerate() {
         // The first act raises what the others play with.
         let is_played = if wanted.is_empty() {
@@ -60,12 +60,20 @@ pub(crate) fn run(root: &Path, args: &[&str]) -> Result<()> {
         }
         let began = Instant::now();
         println!("\n── {} ─ {}", act.name, act.title);
-        (act.play)(&mut stage).with_context(|| format!("the act {:?} failed", act.name))?;
-        println!("   passed in {:.1} s", began.elapsed().as_secs_f32());
-        played += 1;
+        match (act.play)(&mut stage) {
+            Ok(()) => {
+                println!("   passed in {:.1} s", began.elapsed().as_secs_f32());
+                passed += 1;
+            }
+            Err(error) if error.is::<Unavailable>() && !kelson_testkit::is_ci() => {
+                println!("   skipped: {error:#}");
+                skipped += 1;
+            }
+            Err(error) => return Err(error.context(format!("the act {:?} failed", act.name))),
+        }
     }
     println!(
-        "\ndemo: {played} acts passed in {:.1} s",
+        "\ndemo: {passed} acts passed and {skipped} were skipped, in {:.1} s",
         started.elapsed().as_secs_f32()
     );
     if !is_check {

@@ -1,5 +1,6 @@
 //! What an act can do and see.
 
+use std::fmt;
 use std::path::Path;
 use std::time::Duration;
 
@@ -13,6 +14,16 @@ pub(crate) const PATIENCE: Duration = Duration::from_secs(60);
 pub(crate) const WEB: &str = "Service/web";
 /// Its manifest.
 pub(crate) const WEB_FILE: &str = "kelson/web.yaml";
+
+/// The context of an error for which an act is skipped, except in CI.
+#[derive(Debug)]
+pub(crate) struct Unavailable;
+
+impl fmt::Display for Unavailable {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        formatter.write_str("a prerequisite is missing")
+    }
+}
 
 /// A repository made from the quickstart, and `kelson dev` on it.
 pub(crate) struct Stage {

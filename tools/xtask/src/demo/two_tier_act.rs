@@ -2,18 +2,16 @@
 
 use std::process::Command;
 
-use anyhow::{Result, ensure};
+use anyhow::{Context as _, Result, ensure};
 use kelson_testkit::containers::Registry;
 use kelson_testkit::{Look, traffic, two_tier};
 
-use super::container_act::{registry_with_network, unless_unavailable};
-use super::stage::Stage;
+use super::container_act::registry_with_network;
+use super::stage::{Stage, Unavailable};
 
 /// Deploys `examples/two-tier`, and updates its web tier under load.
 pub(crate) fn two_tier(stage: &mut Stage) -> Result<()> {
-    let Some(_registry) = unless_unavailable(prepare(stage))? else {
-        return Ok(());
-    };
+    let _registry = prepare(stage).context(Unavailable)?;
     let ingress = stage.dev.ingress()?;
     stage.settle(&stage.commit("add a web tier, PostgreSQL and a Route")?)?;
     stage.wait_for("the site answers", |_| {
