@@ -47,8 +47,14 @@ impl FromStr for Target {
             ));
         }
         if !is_valid_name(name) {
+            let spelled = name.to_ascii_lowercase().replace('_', "-");
+            let suggestion = match (is_valid_name(&spelled), kind) {
+                (true, Some(kind)) => format!("; did you mean {kind}/{spelled}?"),
+                (true, None) => format!("; did you mean {spelled}?"),
+                (false, _) => String::new(),
+            };
             return Err(format!(
-                "invalid name '{name}': use 1 to 63 characters of a-z, 0-9 and -; {how}"
+                "invalid name '{name}': use 1 to 63 characters of a-z, 0-9 and -; {how}{suggestion}"
             ));
         }
         if kind.is_some_and(|kind| {
@@ -407,6 +413,14 @@ mod tests {
                 "{error}"
             );
         }
+    }
+
+    #[test]
+    fn an_invalid_name_suggests_its_valid_spelling() {
+        let error = |text: &str| text.parse::<Target>().unwrap_err();
+        assert!(error("Volume/store_data").ends_with("; did you mean Volume/store-data?"));
+        assert!(error("My_App").ends_with("; did you mean my-app?"));
+        assert!(!error("my app").contains("did you mean"));
     }
 
     #[test]
