@@ -142,7 +142,11 @@ fn five_commands_build_a_cluster_and_can_be_interrupted_and_repeated() {
         .host
         .run(&format!("ip route add default via {}", LanHost::BRIDGE))
         .unwrap();
-    let printed = first.ok("setup");
+    let output = first.start("kelson", "setup").wait_with_output().unwrap();
+    let progress = String::from_utf8_lossy(&output.stderr);
+    assert!(output.status.success(), "{progress}");
+    assert!(!progress.contains("refused"), "{progress}");
+    let printed = String::from_utf8(output.stdout).unwrap();
     let joins = Vec::from_iter(
         printed
             .lines()

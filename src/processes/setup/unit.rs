@@ -3,19 +3,22 @@
 use std::fs;
 use std::path::PathBuf;
 use std::process::{Command, Stdio};
+use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result, ensure};
 use kelson_atomic_file::Mode;
 use kelson_trust::TrustDirectory;
 
-use super::retry::Deadline;
-use crate::exit::{Exit, Failure};
+use super::retry::{Deadline, pending};
+use crate::exit::{Exit, Failure, exit_for_error};
 use crate::installation;
 
 /// The drop-in that marks a unit as set up.
 const MARKER: &str = "10-setup.conf";
 /// The number of restarts after which a unit counts as failed.
 const MAX_RESTARTS: u64 = 3;
+/// For this long, a unit that refuses connections is reported as starting.
+const STARTUP: Duration = Duration::from_secs(20);
 
 /// A service with a data directory.
 #[derive(Debug, Clone, Copy)]
@@ -91,7 +94,7 @@ impl Unit {
         deadline: Deadline,
         mut check: impl FnMut() -> Result<T>,
     ) -> Result<T> {
-        let mut first_count = None;
+        let (mut first_count, started) = (None, Instant::now());
         deadline.retry(|| {
             let shown = self.systemctl(&["show", "--property=ActiveState,NRestarts"])?;
             let property = |name: &str| {
@@ -121,7 +124,12 @@ impl Unit {
                     ))
                     .into());
             }
-            check()
+            check().map_err(|error| match exit_for_error(&error) {
+                Exit::CannotConnect if started.elapsed() < STARTUP => {
+                    pending(format!("{} is starting", self.name()))
+                }
+                _ => error,
+            })
         })
     }
 }
