@@ -49,6 +49,7 @@ pub(crate) fn check_all(user: Option<u32>) {
         a_later_ban_on_root_is_reported(&mut host).await;
         if user.is_none() {
             limits_replace_the_request(&mut host).await;
+            a_check_that_outlives_its_task_leaves_no_directory(&mut host).await;
         }
         host.assert_nothing_leaks().await;
     });
@@ -173,6 +174,40 @@ async fn a_check_that_times_out_leaves_no_process(host: &mut Host) {
     let task = host.run(&template);
     host.ready(task).await;
     host.forget(task).await;
+}
+
+/// Holds back each `exec` until the file `resume` exists, and then runs the real runtime.
+const SLOW_RUNTIME: &str = r#"#!/bin/sh
+case " $* " in *" exec "*) ;; *) exec RUNTIME "$@" ;; esac
+touch "${0%/*}/held"
+until [ -e "${0%/*}/resume" ]; do sleep 0.1; done
+RUNTIME "$@"
+touch "${0%/*}/finished"
+"#;
+
+async fn a_check_that_outlives_its_task_leaves_no_directory(host: &mut Host) {
+    let (bin, runtime) = (
+        tempfile::tempdir().unwrap(),
+        sh("command -v runc || command -v crun"),
+    );
+    let (bin, runtime) = (bin.path(), runtime.trim());
+    let wrapper = bin.join(runtime.rsplit('/').next().unwrap());
+    fs::write(&wrapper, SLOW_RUNTIME.replace("RUNTIME", runtime)).unwrap();
+    sh(&format!("chmod +x {wrapper:?}"));
+    host.kill_agent();
+    let path = std::env::var("PATH").unwrap();
+    host.path_variable = Some(format!("{}:{path}", bin.display()));
+    host.start_agent().await;
+
+    let mut template = host.script("exec sleep 999");
+    template["readiness"] = json!({"command": {"command": "true"}, "timeout": "5m"});
+    let task = host.run(&template);
+    let exists = |name| bin.join(name).exists().then_some(());
+    wait_for("the check to start", || exists("held")).await;
+    host.forget(task).await;
+    fs::write(bin.join("resume"), "").unwrap();
+    wait_for("the runtime to exit", || exists("finished")).await;
+    assert!(!host.path(&format!("agent/tasks/tsk_{task}")).exists());
 }
 
 async fn hooks_surround_the_program(host: &mut Host) {

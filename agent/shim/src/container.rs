@@ -96,7 +96,8 @@ impl Container {
         self.write_bundle(secrets)
             .map_err(|error| format!("cannot write the container's bundle: {error}"))?;
         self.storage.prepare(&self.bundle.join(ROOTFS))?;
-        let (mut call, pid_file) = (self.call("create")?, self.run_directory().join("pid"));
+        let mut call = self.call("create", &self.run_directory())?;
+        let pid_file = self.run_directory().join("pid");
         call.command.arg("--bundle").arg(self.run_directory());
         call.command.arg("--pid-file").arg(&pid_file).arg(&self.id);
         // So that /dev/stdout can be opened after the entrypoint has switched users.
@@ -116,7 +117,7 @@ impl Container {
     }
 
     pub(crate) fn start(&self) -> Result<(), String> {
-        let mut call = self.call("start")?;
+        let mut call = self.call("start", &self.run_directory())?;
         call.command.arg(&self.id);
         call.finish()
     }
@@ -144,10 +145,13 @@ impl Container {
         }
         enter(task, Handle::Mount).map_err(failed)?;
         let process = self.process_file(order, &stdio[0]).map_err(failed)?;
-        let mut call = self.call("exec")?;
+        // The runtime creates missing directories. By path, it could recreate a deleted task's.
+        let tmpfs = File::open(self.run_directory()).map_err(failed)?;
+        let run_directory = PathBuf::from(descriptor_path(&tmpfs));
+        let mut call = self.call("exec", &run_directory)?;
         call.command.arg("--process").arg(descriptor_path(&process));
-        // The runtime reads it after this function returns, and the process is short-lived.
-        std::mem::forget(process);
+        // The runtime reads them after this function returns, and the process is short-lived.
+        std::mem::forget((process, tmpfs));
         attach(&mut call.command, stdio, order.is_terminal);
         if order.is_terminal {
             // In the foreground, the runtime relays to a terminal of the container's own devpts.
@@ -159,9 +163,7 @@ impl Container {
             std::mem::forget(call.log);
             return Ok(Pid::from_child(&child));
         }
-        let pid_file = self
-            .run_directory()
-            .join(format!("exec-{}", std::process::id()));
+        let pid_file = run_directory.join(format!("exec-{}", std::process::id()));
         call.command
             .args(["--detach", "--pid-file"])
             .arg(&pid_file)
@@ -280,14 +282,14 @@ impl Container {
         sealed_file("process", &serde_json::to_vec(process)?, Mode::RUSR)
     }
 
-    fn call(&self, subcommand: &str) -> Result<RuntimeCall, String> {
+    fn call(&self, subcommand: &str, run_directory: &Path) -> Result<RuntimeCall, String> {
         let log = memfd_create("runtime-log", MemfdFlags::CLOEXEC);
         let log = File::from(log.map_err(|error| format!("the runtime's log: {error}"))?);
         let mut command = Command::new(&self.runtime);
         command
             .args(&self.flags)
             .arg("--root")
-            .arg(self.run_directory().join("state"));
+            .arg(run_directory.join("state"));
         command.args([
             "--log-format",
             "json",

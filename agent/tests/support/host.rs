@@ -77,8 +77,10 @@ impl Host {
             .arg(self.path("agent"))
             .arg(&self.kernel.address);
         if is_guest() {
-            let unit =
+            let mut unit =
                 format!("[Service]\nExecStart={command:?}\nKillMode=process\nKillSignal=KILL\n");
+            let path = self.path_variable.iter();
+            unit.extend(path.map(|it| format!("Environment=PATH={it}\n")));
             fs::write("/etc/systemd/system/agent.service", unit).unwrap();
             sh("systemctl daemon-reload; systemctl reset-failed; systemctl start agent");
         } else {
