@@ -183,6 +183,24 @@ fn an_unreachable_agent_that_misses_a_removal_loses_only_the_traffic_that_others
     eventually([None; 4], ejections);
 }
 
+/// Otherwise a Route to a wrong port would be Healthy until `kelson wait` has succeeded.
+#[tokio::test(start_paused = true)]
+async fn a_closed_port_is_reported_before_the_default_min_healthy_time() {
+    let (closed, catalog) = (SocketAddr::from(([127, 0, 0, 1], 1)), Catalog::default());
+    catalog.apply(service("web", closed, Reachability::Reachable));
+    let (sender, findings) = watch::channel(Findings::default());
+    tokio::spawn(Prober::new(catalog, None).run(
+        watch::channel(Peers::default()).1,
+        watch::channel(false).1,
+        sender,
+    ));
+    tokio::time::sleep(Duration::from_secs(1)).await;
+    assert_eq!(findings.borrow().report, None, "it may be starting");
+    tokio::time::sleep(Duration::from_secs(2)).await;
+    let report = findings.borrow().report.clone().unwrap();
+    assert_eq!(report.failed_ports, [(closed.ip(), closed.port())]);
+}
+
 #[test]
 fn a_refusal_by_network_policy_ejects_the_endpoint_but_is_not_reported() {
     if !containers::enter() {

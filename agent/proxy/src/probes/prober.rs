@@ -31,6 +31,9 @@ const MAX_HOSTS: usize = 64;
 const SELECTION_TTL: Duration = Duration::from_secs(5);
 /// How long a failure lasts before the kernel is told. By then, a lost node's lease has expired.
 const REPORT_AFTER: Duration = Duration::from_secs(10);
+/// The same for a closed port behind a Route, whose health must change within the default
+/// `minHealthyTime`. The port's own node is as quick, or the leader would suspect a firewall.
+const REPORT_CLOSED_AFTER: Duration = Duration::from_millis(1500);
 
 type Round = (IpAddr, io::Result<Vec<(u16, Answer)>>);
 
@@ -344,10 +347,12 @@ impl Prober {
                 continue;
             }
             failed.extend(host.ports.iter().filter_map(|(number, port)| {
-                let (how, _) = port
-                    .failure
-                    .filter(|it| is_lasting(it.1) && is_reported(port))?;
-                Some((!host.is_local, how, (address, *number)))
+                let (how, since) = port.failure.filter(|_| is_reported(port))?;
+                let is_due = is_lasting(since)
+                    || how == Ejection::Refusing
+                        && since.elapsed() >= REPORT_CLOSED_AFTER
+                        && (host.is_local || self.routed.contains(&port.service));
+                is_due.then_some((!host.is_local, how, (address, *number)))
             }));
         }
         // Outside the tunnel, network policy refuses this node, which is no fault of the other one.

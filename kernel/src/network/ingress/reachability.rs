@@ -9,7 +9,7 @@ use kelson_model::object::{Health, Namespace};
 use kelson_model::pool::AGENT_POOL;
 use kelson_model::route::{Backend, RouteSpec, TcpRule};
 use kelson_model::route_access::NO_PASSWORDS_PROBLEM;
-use kelson_state::endpoints::{Readiness, ip_of};
+use kelson_state::endpoints::{Readiness, ip_of, ports_of};
 use kelson_state::placement::attribute;
 use kelson_state::record::Agent;
 use kelson_state::report::network_condition_of;
@@ -211,14 +211,20 @@ impl<'a> Ingresses<'a> {
             match endpoints().find_map(|it| network_condition_of(state, workload, it.0)) {
                 Some(condition) => (Health::Degraded, condition.to_string()),
                 // A task without a readiness check may still be starting.
-                None => (
-                    Health::Progressing,
-                    format!(
-                        "check that {} listens at {}, and that no firewall blocks it",
-                        example.name(),
-                        std::net::SocketAddr::new(ip, port)
-                    ),
-                ),
+                None => {
+                    let mut ports = ports_of(workload, example).into_iter();
+                    let inner = ports
+                        .find(|it| it.name == backend.port)
+                        .and_then(|it| it.container_port);
+                    let inner = inner
+                        .map(|it| format!(" (container port {it})"))
+                        .unwrap_or_default();
+                    let (name, at) = (example.name(), std::net::SocketAddr::new(ip, port));
+                    let advice = format!(
+                        "check that {name} listens at {at}{inner}, and that no firewall blocks it"
+                    );
+                    (Health::Progressing, advice)
+                }
             };
         let message = format!(
             "the ingress of {} reaches no endpoint of {}: {cause}",
