@@ -61,7 +61,7 @@ impl TestRunner {
         let Some(drill) = test.drill.clone() else {
             return self.on_loopback(test).await.map(|()| Vec::new());
         };
-        check_prerequisites(drill.episodes().contains(&Episode::Restore))?;
+        check_prerequisites()?;
         let needs = test.needs(&self.package, &self.catalog, checker)?;
         let (runner, test, (sender, outcome)) = (self.clone(), test.clone(), oneshot::channel());
         let mut thread = DrillThread(Arc::default(), None);

@@ -13,7 +13,7 @@ use super::host::{Host, output};
 use crate::software::host_path;
 
 /// The programs that a drill runs, with their Debian packages.
-const TOOLS: [(&str, &str); 7] = [
+const TOOLS: [(&str, &str); 8] = [
     ("ip", "iproute2"),
     ("nft", "nftables"),
     ("mkfs.ext4", "e2fsprogs"),
@@ -21,6 +21,7 @@ const TOOLS: [(&str, &str); 7] = [
     ("unshare", "util-linux"),
     ("nsenter", "util-linux"),
     ("setpriv", "util-linux"),
+    ("restic", "restic"),
 ];
 
 fn tool(program: &str) -> Command {
@@ -29,16 +30,13 @@ fn tool(program: &str) -> Command {
     command
 }
 
-pub(crate) fn check_prerequisites(has_backups: bool) -> Result<()> {
+pub(crate) fn check_prerequisites() -> Result<()> {
     ensure!(
         geteuid().is_root(),
         "a drill needs root to create its hosts; select the other tests with --test"
     );
     let path = host_path();
-    for (program, package) in TOOLS
-        .into_iter()
-        .chain(has_backups.then_some(("restic", "restic")))
-    {
+    for (program, package) in TOOLS {
         ensure!(
             std::env::split_paths(&path).any(|it| it.join(program).is_file()),
             "a drill needs {program}; install the package {package}"
