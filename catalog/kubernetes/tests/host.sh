@@ -47,7 +47,12 @@ limited)
     in_web sh -c 'cd /sys/fs/cgroup; /busybox cat memory.max 2>&- || /busybox cat memory/memory.limit_in_bytes' |
         grep -x $((64 << 20))
     ;;
-record) state >"$SCRATCH/host" ;;
+record)
+    # The next node to start removes the cgroups of killed ones, such as an earlier test's.
+    state | while read -r line; do
+        [[ $line == */kelson-kubelet-* && ! -d /proc/${line##*-} ]] || echo "$line"
+    done >"$SCRATCH/host"
+    ;;
 compare) state | diff "$SCRATCH/host" - ;;
 *) exit 2 ;;
 esac
