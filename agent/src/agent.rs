@@ -214,6 +214,7 @@ impl Prepared {
         attributes.extend([
             Capability::TEMPLATE_V3.advertised(),
             Capability::TEMPLATE_V4.advertised(),
+            Capability::TEMPLATE_V5.advertised(),
         ]);
         attributes.extend(
             crate::volumes::can_enforce_sizes().then(|| Capability::ENFORCED_SIZES.advertised()),

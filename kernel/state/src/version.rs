@@ -10,7 +10,7 @@ use crate::state::State;
 
 /// The newest cluster version that this binary supports. A cluster adopts it once all members
 /// support it. A member stops if its cluster has a newer one.
-pub const CLUSTER_VERSION: u32 = if cfg!(feature = "next") { 5 } else { 4 };
+pub const CLUSTER_VERSION: u32 = if cfg!(feature = "next") { 6 } else { 5 };
 
 /// Checks that a binary which supports versions up to `newest` can run in the cluster.
 ///

@@ -99,6 +99,13 @@ impl Capability {
         fix: "install xfsprogs on a node with loop devices, and run its agent as root",
     };
 
+    /// The template fields of cluster version 5 that need nothing from the host.
+    pub const TEMPLATE_V5: Self = Self {
+        attribute: "capability.template-v5",
+        feature: "the task fields of cluster version 5",
+        fix: "upgrade the agents",
+    };
+
     /// Every capability. Simulated agents advertise all of them.
     pub const ALL: &[Self] = &[
         Self::TEMPLATE_V3,
@@ -112,6 +119,7 @@ impl Capability {
         Self::TEMPLATE_V4,
         Self::TASK_NETWORK,
         Self::ENFORCED_SIZES,
+        Self::TEMPLATE_V5,
     ];
 
     /// The capability of a package manager.

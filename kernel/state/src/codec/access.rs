@@ -73,7 +73,7 @@ form!(Unlock { who });
 form!(Lockout { by, created, until });
 form!(AuditRecord {
     index, at, by, from, action as Name, target, refused, tenant as Name since 3,
-    #[cfg(feature = "next")] member since 5,
+    #[cfg(feature = "next")] member since 6,
 });
 form!(SetProvider { provider });
 form!(Provider {
@@ -92,7 +92,7 @@ form!(AcknowledgeCaRotation { node, since });
 form!(RequestOrigin {
     rules_revision,
     from,
-    #[cfg(feature = "next")] member since 5,
+    #[cfg(feature = "next")] member since 6,
 });
 #[cfg(feature = "next")]
 form!(Note { text });

@@ -148,7 +148,7 @@ commands! {
     160 Scale "scale" &[4];
     170 ChangeWorkloadCa "changeWorkloadCa" &[4];
     #[cfg(feature = "next")]
-    1000 Note "note" &[5];
+    1000 Note "note" &[6];
 }
 
 impl CommandEncoding {

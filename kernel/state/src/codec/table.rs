@@ -130,7 +130,7 @@ tables! {
     /// Locked-out subjects.
     61 Lockouts "locked out" FIRST;
     /// The audit log.
-    62 Audit "audit" if cfg!(feature = "next") { &[0, 3, 5] } else { &[0, 3] };
+    62 Audit "audit" if cfg!(feature = "next") { &[0, 3, 6] } else { &[0, 3] };
     /// The identity provider, where there is one.
     63 Provider "identity provider" FIRST;
     /// The trusted CAs, after the first rotation.

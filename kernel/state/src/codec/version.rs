@@ -12,7 +12,7 @@ pub(super) type Since = &'static [u32];
 
 /// The versions of an encoding that gains a field in the `next` test build.
 pub(super) const EXTENDED_IN_NEXT: Since = if cfg!(feature = "next") {
-    &[0, 5]
+    &[0, 6]
 } else {
     &[0]
 };

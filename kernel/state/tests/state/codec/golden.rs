@@ -13,7 +13,7 @@ use kelson_state::version::CLUSTER_VERSION;
 use super::{replies, samples};
 
 /// The newest released cluster version.
-const RELEASED: u32 = 3;
+const RELEASED: u32 = 4;
 
 /// Compares the unreleased forms with their file.
 fn assert_unreleased(name: &str, written: &str) {
