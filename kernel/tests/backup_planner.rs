@@ -13,7 +13,7 @@ use kelson_model::object::ObjectKey;
 use kelson_model::task::TaskState;
 use kelson_model::time::WallTime;
 use kelson_restic::Operation;
-use kelson_state::command::{AdvanceVolumes, Command, SetClusterVersion};
+use kelson_state::command::{AdvanceVolumes, Command};
 use serde_json::json;
 
 use self::world::{World, desired, keeper, ns, service, spec, with_volume};
@@ -36,7 +36,6 @@ impl Leader {
     /// A Service whose two slots are backed up hourly.
     fn new() -> Self {
         let (mut world, mut node) = (World::new(), keeper(4, 1024));
-        world.done(Command::SetClusterVersion(SetClusterVersion { version: 4 }));
         node.attributes
             .extend([Capability::TEMPLATE_V4.advertised()]);
         let (agent, mut db) = (world.attach(node), with_volume(spec("a", 2), 1));

@@ -37,7 +37,7 @@ use kelson_state::command::{
     BootstrapCluster, Command, InstallFramework, ProcessAgentDeadlines, RecordStatuses,
     RegisterAgent, SetClusterVersion,
 };
-use kelson_state::version::{CLUSTER_VERSION, template_lists_unsupported};
+use kelson_state::version::CLUSTER_VERSION;
 use kelson_state::{Entry, Reply, State, TaskRef, apply, broken_invariants};
 use serde_json::{Value, json};
 
@@ -124,8 +124,13 @@ pub fn service(
 }
 
 impl Cluster {
-    /// Makes an empty cluster.
+    /// Makes an empty cluster at the current cluster version.
     pub fn new(host: Arc<dyn SchedulerHost>) -> Self {
+        Self::at_version(host, CLUSTER_VERSION)
+    }
+
+    /// Makes an empty cluster at a cluster version, for a test of an upgrade.
+    pub fn at_version(host: Arc<dyn SchedulerHost>, version: u32) -> Self {
         let mut cluster = Self {
             state: State::default(),
             now: ClusterTime(1000),
@@ -143,6 +148,7 @@ impl Cluster {
         cluster.apply(Command::BootstrapCluster(BootstrapCluster {
             cluster: "sim".to_owned(),
         }));
+        cluster.apply(Command::SetClusterVersion(SetClusterVersion { version }));
         cluster
     }
 
@@ -203,10 +209,6 @@ impl Cluster {
         limits: Limits,
         config: &Value,
     ) {
-        if template_lists_unsupported(&self.state, &description).is_some() {
-            let version = CLUSTER_VERSION;
-            self.apply(Command::SetClusterVersion(SetClusterVersion { version }));
-        }
         self.apply(Command::InstallFramework(Box::new(InstallFramework {
             key: framework_key(name),
             component,

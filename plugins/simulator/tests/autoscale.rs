@@ -8,7 +8,7 @@ use kelson_model::quantity::Millis;
 use kelson_model::task::{StopReason, TaskState};
 use kelson_sim_components::guest;
 use kelson_simulator::object;
-use kelson_state::command::{Command, Scale, ScaleChange, SetClusterVersion};
+use kelson_state::command::{Command, Scale, ScaleChange};
 use serde_json::{Value, json};
 
 use crate::built_in::{Way, World, key, seat};
@@ -16,11 +16,7 @@ use crate::built_in::{Way, World, key, seat};
 const WEB: &str = "Service/web";
 
 fn world(way: Way) -> World {
-    let mut world = World::new(way, 3);
-    world
-        .cluster
-        .apply(Command::SetClusterVersion(SetClusterVersion { version: 4 }));
-    world
+    World::new(way, 3)
 }
 
 fn web(command: &str, update: &Value) -> Value {

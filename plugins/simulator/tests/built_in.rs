@@ -3,6 +3,7 @@
 
 #![expect(clippy::unwrap_used, clippy::panic, reason = "tests")]
 
+use kelson_state::version::CLUSTER_VERSION;
 use std::collections::BTreeMap;
 
 use kelson_model::agent::AgentState;
@@ -16,7 +17,7 @@ use kelson_scheduler_api::SeatId;
 use kelson_scheduling::round::plan_query;
 use kelson_sim_components::Components;
 use kelson_simulator::{Cluster, Fault, framework_key, object};
-use kelson_state::command::{Command, SetAgentState, SetClusterVersion};
+use kelson_state::command::{Command, SetAgentState};
 use kelson_state::report::object_status;
 use serde_json::{Value, json};
 
@@ -71,9 +72,12 @@ fn described(components: &Components, name: &str) -> (Digest, Description) {
 
 impl World {
     pub(crate) fn new(way: Way, agents: u32) -> Self {
+        Self::at_version(way, agents, CLUSTER_VERSION)
+    }
+
+    pub(crate) fn at_version(way: Way, agents: u32, version: u32) -> Self {
         let components = Components::new().unwrap();
-        let mut cluster = Cluster::new(components.host.clone());
-        cluster.apply(Command::SetClusterVersion(SetClusterVersion { version: 3 }));
+        let mut cluster = Cluster::at_version(components.host.clone(), version);
         let (mut descriptions, mut digests) = (Vec::new(), BTreeMap::new());
         for bundled in kelson_plugins_bundle::ALL {
             cluster.install(bundled.name, bundled.component).unwrap();

@@ -4,7 +4,6 @@
 use kelson_model::agent::AgentState;
 use kelson_model::id::AgentId;
 use kelson_model::quantity::Millis;
-use kelson_state::command::{Command, SetClusterVersion};
 use kelson_state::lifecycle::rollback::UndoTarget;
 use serde_json::{Value, json};
 
@@ -23,9 +22,6 @@ fn settle(world: &mut World) {
 }
 
 fn deploy(world: &mut World, spec: &Value) {
-    world
-        .cluster
-        .apply(Command::SetClusterVersion(SetClusterVersion { version: 4 }));
     world.commit(&[(LOGS, spec)]);
     settle(world);
     world.says(LOGS, "Healthy");

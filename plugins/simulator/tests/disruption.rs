@@ -5,7 +5,6 @@
 use kelson_model::id::AgentId;
 use kelson_model::request::{DrainAgent, Request};
 use kelson_simulator::object;
-use kelson_state::command::{Command, SetClusterVersion};
 use kelson_state::report::object_status;
 use serde_json::{Value, json};
 
@@ -235,8 +234,6 @@ fn a_preview_names_the_step_at_which_it_stops() {
                 "update": {"steps": [step]}})
         };
         let mut world = World::new(Way::Warm, 1);
-        let upgrade = Command::SetClusterVersion(SetClusterVersion { version: 4 });
-        world.cluster.apply(upgrade);
         deploy(&mut world, WEB, &version("one"));
         // The second preview ends in the same status as the rollout that it supersedes.
         for next in ["two", "three"].map(version) {

@@ -10,9 +10,7 @@ use kelson_scheduling::round::{RoundMemory, plan_round};
 use kelson_sim_components::{Components, guest};
 use kelson_simulator::{Cluster, framework_key, object};
 use kelson_state::Reply;
-use kelson_state::command::{
-    Command, IsolateWorkload, RecordTaskMessages, SetClusterVersion, TaskMessageUpdate,
-};
+use kelson_state::command::{Command, IsolateWorkload, RecordTaskMessages, TaskMessageUpdate};
 use kelson_state::record::Seat;
 use kelson_state::report::object_status;
 use serde_json::{Value, json};
@@ -31,8 +29,6 @@ impl World {
     fn new(fails: &str, names: &[&str]) -> Self {
         let components = Components::new().unwrap();
         let mut cluster = Cluster::new(components.host.clone());
-        let version = IsolateWorkload::SINCE;
-        cluster.apply(Command::SetClusterVersion(SetClusterVersion { version }));
         let mut component = guest("kelson-test-careless").unwrap();
         let switch = b"number of kinds: ";
         let at = component.windows(switch.len()).position(|it| it == switch);

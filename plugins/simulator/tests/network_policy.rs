@@ -19,7 +19,7 @@ use kelson_scheduling::explain::explain_object;
 use kelson_scheduling::preview::Fork;
 use kelson_scheduling::preview::connections::PolicyImpact;
 use kelson_simulator::object;
-use kelson_state::command::{Command, RecordNodeHealth, RecordUnknownTasks, SetClusterVersion};
+use kelson_state::command::{Command, RecordNodeHealth, RecordUnknownTasks};
 use kelson_state::policy::{identity_of, unmanaged_identity};
 use kelson_state::report::object_status;
 use serde_json::{Value, json};
@@ -29,9 +29,6 @@ use crate::built_in::{Way, World, key};
 /// `m1` and `m2` are root agents, `m3` is rootless, and `m4` lacks nftables.
 fn world() -> World {
     let mut world = World::new(Way::Warm, 4);
-    world
-        .cluster
-        .apply(Command::SetClusterVersion(SetClusterVersion { version: 4 }));
     for number in 1..=4 {
         let mut node =
             AgentDescription::clone(&world.cluster.state.agents[&AgentId(number)].description);

@@ -5,7 +5,7 @@ use kelson_model::agent::AgentDescription;
 use kelson_model::id::AgentId;
 use kelson_model::node_health::{ConditionKind, NodeCondition};
 use kelson_model::volume::VOLUMES_ATTRIBUTE;
-use kelson_state::command::{Command, RecordNodeHealth, SetClusterVersion};
+use kelson_state::command::{Command, RecordNodeHealth};
 use serde_json::json;
 
 use crate::built_in::{Way, World};
@@ -39,9 +39,6 @@ fn agents(world: &World, name: &str) -> Vec<u64> {
 #[test]
 fn only_daemons_and_tasks_with_a_volume_there_start_on_a_node_under_pressure() {
     let mut world = World::new(Way::Warm, 1);
-    world
-        .cluster
-        .apply(Command::SetClusterVersion(SetClusterVersion { version: 4 }));
     let mut keeper = AgentDescription::clone(
         &world
             .cluster

@@ -7,7 +7,6 @@ use kelson_model::quantity::Millis;
 use kelson_model::task::StopReason;
 use kelson_sim_components::Components;
 use kelson_simulator::{Cluster, object, service};
-use kelson_state::command::{Command, SetClusterVersion};
 use serde_json::json;
 
 /// Machines of four cpus, on which `urgent` comes first.
@@ -15,7 +14,6 @@ fn cluster(components: &Components, agents: u32) -> Cluster {
     let mut cluster = Cluster::new(components.host.clone());
     let component = kelson_plugins_bundle::component("service").unwrap();
     cluster.install("service", component).unwrap();
-    cluster.apply(Command::SetClusterVersion(SetClusterVersion { version: 2 }));
     for number in 0..agents {
         cluster.attach(&format!("agent-{number}"), 4).unwrap();
     }

@@ -13,6 +13,7 @@ use kelson_model::time::WallTime;
 use kelson_model::volume::VOLUMES_ATTRIBUTE;
 use kelson_simulator::object;
 use kelson_state::command::{Command, RecordNodeHealth, SetClusterVersion};
+use kelson_state::version::CLUSTER_VERSION;
 use kelson_state::{RestartPolicies, TaskRef};
 use serde_json::{Value, json};
 
@@ -23,7 +24,7 @@ const DB: &str = "Stateful/db";
 
 /// Deploys a workload, then raises the cluster version under its running tasks.
 fn upgraded(name: &str, spec: &Value) -> World {
-    let mut world = World::new(Way::Restored, 0);
+    let mut world = World::at_version(Way::Restored, 0, RESTARTS_SINCE - 1);
     for name in ["m1", "m2"] {
         let description = AgentDescription {
             name: name.to_owned(),
@@ -42,7 +43,7 @@ fn upgraded(name: &str, spec: &Value) -> World {
     }
     world.commit(&[(name, spec)]);
     (0..3).for_each(|_| world.wait(10));
-    let (tasks, version) = (world.tasks(name), RESTARTS_SINCE);
+    let (tasks, version) = (world.tasks(name), CLUSTER_VERSION);
     assert_eq!(policy(&world, tasks[0].1), None);
     world
         .cluster

@@ -4,7 +4,6 @@
 use kelson_model::object::RolloutState;
 use kelson_model::request::Request;
 use kelson_model::rollback::UndoRollout;
-use kelson_state::command::{Command, SetClusterVersion};
 use kelson_state::lifecycle::rollback::{UndoTarget, plan_undo};
 use serde_json::{Value, json};
 
@@ -19,9 +18,6 @@ fn settle(world: &mut World) {
 /// Deploys v1, then commits v2. Also returns the tasks of v1.
 fn updated(name: &str, mut spec: Value) -> (World, Vec<(u32, kelson_model::id::TaskId)>) {
     let mut world = World::new(Way::Restored, 2);
-    world
-        .cluster
-        .apply(Command::SetClusterVersion(SetClusterVersion { version: 4 }));
     let [old, _] = ["v1", "v2"].map(|command| {
         spec["run"] = json!({"command": command});
         world.commit(&[(name, &spec)]);

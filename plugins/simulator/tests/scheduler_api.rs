@@ -6,13 +6,11 @@ use kelson_model::id::TaskId;
 use kelson_model::object::{DesiredObject, ObjectKey};
 use kelson_sim_components::{Components, guest};
 use kelson_simulator::{Cluster, Fault, object, service};
-use kelson_state::command::{Command, SetClusterVersion};
 use serde_json::json;
 
 /// Two agents of two cpus, and both frameworks.
 fn cluster(components: &Components) -> Cluster {
     let mut cluster = Cluster::new(components.host.clone());
-    cluster.apply(Command::SetClusterVersion(SetClusterVersion { version: 2 }));
     let service = kelson_plugins_bundle::component("service").unwrap();
     cluster.install("service", service).unwrap();
     let crew = guest("kelson-test-crew").unwrap();

@@ -11,7 +11,7 @@ use kelson_model::volume::{VOLUMES_ATTRIBUTE, VolumeLabel};
 use kelson_scheduling::explain::explain_object;
 use kelson_simulator::object;
 use kelson_state::codec::check_cluster_version;
-use kelson_state::command::{Command, RecordVolumes, SetClusterVersion};
+use kelson_state::command::{Command, RecordVolumes};
 use kelson_state::record::Volume;
 use serde_json::{Value, json};
 
@@ -22,9 +22,6 @@ const DB: &str = "Service/db";
 
 fn world(way: Way) -> World {
     let mut world = World::new(way, 4);
-    world
-        .cluster
-        .apply(Command::SetClusterVersion(SetClusterVersion { version: 4 }));
     (1..=4).for_each(|it| attach(&mut world, AgentId(it)));
     resize(&mut world, "data", "1Gi");
     world

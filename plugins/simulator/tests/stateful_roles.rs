@@ -9,7 +9,7 @@ use kelson_model::roles::RoleReport;
 use kelson_model::task::TaskStatus;
 use kelson_model::volume::VOLUMES_ATTRIBUTE;
 use kelson_simulator::{object, status};
-use kelson_state::command::{AdvanceVolumes, Command, RecordTaskMessages, SetClusterVersion};
+use kelson_state::command::{AdvanceVolumes, Command, RecordTaskMessages};
 use kelson_state::record::TaskMessageUpdate;
 use kelson_state::report::object_status;
 use serde_json::{Value, json};
@@ -24,9 +24,6 @@ const FLUSH: u32 = 2;
 const LEAVE: u32 = 3;
 
 pub(crate) fn with_disks(world: &mut World, count: u32) {
-    world
-        .cluster
-        .apply(Command::SetClusterVersion(SetClusterVersion { version: 4 }));
     let plain = world.cluster.state.agents.values().next().cloned().unwrap();
     for number in 0..count {
         let mut agent = AgentDescription::clone(&plain.description);

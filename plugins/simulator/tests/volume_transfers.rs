@@ -13,7 +13,7 @@ use kelson_model::volume_transfer::TransferPhase;
 use kelson_simulator::object;
 use kelson_state::assignment::{AssignedAction, assignment};
 use kelson_state::command::AdvanceVolumes::{self, Fail, Hold, Stop, Switch};
-use kelson_state::command::{Command, RecordVolumes, SetClusterVersion};
+use kelson_state::command::{Command, RecordVolumes};
 use kelson_state::record::{TransferSource, Volume};
 use serde_json::{Value, json};
 
@@ -25,9 +25,6 @@ const SET: &str = "Stateful/set";
 
 fn world(way: Way) -> World {
     let mut world = World::new(way, 4);
-    world
-        .cluster
-        .apply(Command::SetClusterVersion(SetClusterVersion { version: 4 }));
     (1..=4).for_each(|it| attach(&mut world, AgentId(it)));
     let store = json!({"url": "file:///store", "password": {"secretRef": "key"}});
     let objects = [

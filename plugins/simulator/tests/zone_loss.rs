@@ -10,7 +10,7 @@ use kelson_model::quantity::{Bytes, MilliCpus, Millis};
 use kelson_model::request::{Request, SetLossLimit};
 use kelson_model::resources::Resources;
 use kelson_model::volume::VOLUMES_ATTRIBUTE;
-use kelson_state::command::{Command, HealTasks, SetClusterVersion, SetNetworkFault};
+use kelson_state::command::{Command, HealTasks, SetNetworkFault};
 use kelson_state::record::NetworkFault;
 use kelson_state::{State, TaskRef};
 use serde_json::{Value, json};
@@ -21,9 +21,6 @@ use crate::disruption::deploy;
 /// Zones a, b and c, each with two nodes of four CPUs.
 pub(crate) fn zones() -> World {
     let mut world = World::new(Way::Warm, 0);
-    world
-        .cluster
-        .apply(Command::SetClusterVersion(SetClusterVersion { version: 4 }));
     for (number, zone) in (1..).zip(["a", "a", "b", "b", "c", "c"]) {
         let attributes = [
             ("zone", zone),

@@ -185,7 +185,7 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(48))]
 
     #[test]
-    fn every_entry_leaves_the_invariants_whole(steps in steps(40)) {
+    fn every_entry_leaves_the_invariants_whole(steps in steps(60)) {
         for one in run(&steps) {
             let hashed = one.after.hashed_from(&one.before.hashed());
             prop_assert_eq!(hashed.hash(), one.after.hash(), "after {:?}", one.entry);
@@ -205,7 +205,7 @@ proptest! {
     }
 
     #[test]
-    fn what_is_refused_or_void_changes_nothing_but_index_and_time(steps in steps(40)) {
+    fn what_is_refused_or_void_changes_nothing_but_index_and_time(steps in steps(60)) {
         for one in run(&steps).iter().filter(|one| is_refused(&one.reply)) {
             let entry = Entry { client: None, ..one.entry.clone() };
             let mut state = one.before.clone();
@@ -217,7 +217,7 @@ proptest! {
     }
 
     #[test]
-    fn replay_equals_snapshot_plus_tail_and_one_member_equals_another(steps in steps(40), cut in 0usize..60) {
+    fn replay_equals_snapshot_plus_tail_and_one_member_equals_another(steps in steps(60), cut in 0usize..60) {
         let all = run(&steps);
         let mut replayed = State::default();
         let mut from_snapshot: Option<State> = None;
@@ -244,7 +244,7 @@ proptest! {
     }
 
     #[test]
-    fn entries_and_replies_are_read_back_as_they_were_written(steps in steps(40)) {
+    fn entries_and_replies_are_read_back_as_they_were_written(steps in steps(60)) {
         for one in run(&steps) {
             let bytes = encode_entry(&one.entry, one.after.cluster_version).unwrap();
             prop_assert_eq!(decode_entry(&bytes).unwrap().entry, one.entry);
@@ -254,7 +254,7 @@ proptest! {
     }
 
     #[test]
-    fn a_group_is_accepted_or_refused_whole(steps in steps(40)) {
+    fn a_group_is_accepted_or_refused_whole(steps in steps(60)) {
         for one in run(&steps) {
             let (Command::CommitTurn(turn), Reply::Counted { refusals, .. }) = (&one.entry.command, &one.reply) else {
                 continue;
@@ -280,7 +280,7 @@ proptest! {
     }
 
     #[test]
-    fn a_repeated_entry_of_a_client_is_answered_alike_and_done_once(steps in steps(40)) {
+    fn a_repeated_entry_of_a_client_is_answered_alike_and_done_once(steps in steps(60)) {
         for one in run(&steps).iter().filter(|one| one.entry.client.is_some()) {
             let Some((client, sequence)) = &one.entry.client else { continue };
             if one.after.clients[client].sequence != *sequence {
@@ -311,7 +311,7 @@ fn random_entries_reach_what_the_promises_are_about() {
     let mut runner = TestRunner::deterministic();
     let mut seen: BTreeMap<&str, usize> = BTreeMap::new();
     for _ in 0..96 {
-        let drawn = steps(40).new_tree(&mut runner).unwrap().current();
+        let drawn = steps(60).new_tree(&mut runner).unwrap().current();
         for one in run(&drawn) {
             let mut note =
                 |what, is_seen: bool| *seen.entry(what).or_default() += usize::from(is_seen);
@@ -333,6 +333,16 @@ fn random_entries_reach_what_the_promises_are_about() {
                     .any(|agent| !agent.used_ports.is_empty())
             };
             note("ports", has_ports(after));
+            let is_done = |name| one.entry.command.name() == name && !is_refused(&one.reply);
+            for name in [
+                "changeVolumes",
+                "advanceVolumes",
+                "scale",
+                "undoRollout",
+                "healTasks",
+            ] {
+                note(name, is_done(name));
+            }
             note("volumes", after.volumes.len() > before.volumes.len());
             let is_orphan = |state: &State| {
                 state

@@ -9,7 +9,7 @@ use kelson_model::object::ObjectKey;
 use kelson_model::request::SetVirtualIpRange;
 use kelson_model::task::{StopReason, TaskState};
 use kelson_scheduler_api::{RefusalRow, StateWrite};
-use kelson_state::command::{Command, CommitTurn, SetClusterVersion};
+use kelson_state::command::{Command, CommitTurn};
 use kelson_state::endpoints::{endpoints_of, explain_endpoints};
 use kelson_state::record::ServiceRecord;
 use serde_json::{Value, json};
@@ -17,12 +17,6 @@ use serde_json::{Value, json};
 use crate::support::world::{
     World, counted, desired, ns, seat, service, spec, through_snapshot, with_ports,
 };
-
-fn at_version(version: u32) -> World {
-    let mut world = World::new();
-    world.done(Command::SetClusterVersion(SetClusterVersion { version }));
-    world
-}
 
 fn listening(instances: u64) -> Value {
     with_ports(spec("a", instances), json!([{"name": "http"}]))
@@ -70,7 +64,7 @@ pub(crate) fn put_rows(world: &mut World) {
 
 #[test]
 fn an_address_comes_with_version_3_and_survives_updates_snapshots_and_restores() {
-    let mut world = at_version(2);
+    let mut world = World::at(2);
     world.serve(&service("web"), listening(2));
     world.serve(&service("portless"), spec("a", 1));
     publish(&mut world, "web", r#"{"early": {"slots": []}}"#);
@@ -81,7 +75,7 @@ fn an_address_comes_with_version_3_and_survives_updates_snapshots_and_restores()
             .service(&ScopedName::from_key(&service("web")))
             .is_some()
     );
-    world.done(Command::SetClusterVersion(SetClusterVersion { version: 3 }));
+    world.raise(3);
     let first = record(&world, "web").unwrap();
     assert!(AddressRange::default().is_assignable(first.address.unwrap()));
     assert!(first.subsets["early"].address.is_some());
@@ -103,7 +97,7 @@ fn an_address_comes_with_version_3_and_survives_updates_snapshots_and_restores()
 
 #[test]
 fn the_first_kind_with_ports_owns_a_name_and_passes_its_address_on() {
-    let (mut world, duo) = (at_version(3), ObjectKey::new("Duo", ns("default"), "web"));
+    let (mut world, duo) = (World::new(), ObjectKey::new("Duo", ns("default"), "web"));
     let older = world.serve(&duo, json!({"lead": spec("a", 1), "worker": spec("a", 1)}));
     world.serve(&service("web"), listening(1));
     let first = record(&world, "web").unwrap();
@@ -117,7 +111,7 @@ fn the_first_kind_with_ports_owns_a_name_and_passes_its_address_on() {
 
 #[test]
 fn a_full_range_is_reported_and_recovers_when_an_address_is_released_or_the_range_grows() {
-    let mut world = at_version(3);
+    let mut world = World::new();
     set_range(&mut world, "10.9.0.0/26");
     let all = (10..57).map(|it| desired(&service(&format!("s{it}")), listening(1)));
     world.commit(all.collect(), Vec::new());
@@ -161,7 +155,7 @@ fn an_unusable_range_is_rejected_with_the_reason() {
 
 #[test]
 fn a_subset_keeps_its_address_when_its_slots_change_and_an_invalid_one_is_rejected() {
-    let mut world = at_version(3);
+    let mut world = World::new();
     world.serve(&service("db"), listening(2));
     publish(
         &mut world,
@@ -189,7 +183,7 @@ fn a_subset_keeps_its_address_when_its_slots_change_and_an_invalid_one_is_reject
 
 #[test]
 fn endpoints_on_lost_agents_get_traffic_only_while_there_is_no_alternative() {
-    let (mut world, web) = (at_version(3), service("web"));
+    let (mut world, web) = (World::new(), service("web"));
     let ready = |world: &World| -> Vec<u32> {
         let all = endpoints_of(&world.state, &world.object(&web));
         all.iter()

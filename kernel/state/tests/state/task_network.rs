@@ -1,5 +1,6 @@
 //! Address blocks, task addresses, aliases and host ports.
 
+use kelson_state::version::CLUSTER_VERSION;
 use std::collections::BTreeSet;
 use std::net::IpAddr;
 
@@ -14,7 +15,7 @@ use kelson_model::request::{DeclareGone, SetVirtualIpRange};
 use kelson_model::task::TaskState;
 use kelson_model::task_network::{Block, GROUP};
 use kelson_scheduler_api::Op;
-use kelson_state::command::{Command, RecordUnknownTasks, SetClusterVersion};
+use kelson_state::command::{Command, RecordUnknownTasks};
 use kelson_state::endpoints::service_view;
 use kelson_state::report::object_status;
 use serde_json::{Value, json};
@@ -24,11 +25,12 @@ use crate::support::world::{
     through_snapshot, with_ports, with_volume,
 };
 
-fn world(versions: &[u32]) -> World {
-    let (mut world, mut framework) = (World::new(), install("2"));
-    for &version in versions {
-        world.done(Command::SetClusterVersion(SetClusterVersion { version }));
-    }
+fn world() -> World {
+    with_web(World::new())
+}
+
+fn with_web(mut world: World) -> World {
+    let mut framework = install("2");
     framework.description.kinds[0].schema = json!({"$ref": "urn:kelson:template"});
     world.done(Command::InstallFramework(Box::new(framework)));
     world.serve(&service("web"), container(&[]));
@@ -92,7 +94,7 @@ pub(crate) fn put_rows(world: &mut World) {
 
 #[test]
 fn containers_of_a_new_cluster_get_addresses_and_a_group_shares_one() {
-    let mut world = world(&[4]);
+    let mut world = world();
     let agent = attach(&mut world);
     let (first, address) = start(&mut world, agent);
     let view = service_view(&world.state, &world.object(&service("web")));
@@ -125,7 +127,9 @@ fn containers_of_a_new_cluster_get_addresses_and_a_group_shares_one() {
 
 #[test]
 fn turning_addresses_on_moving_the_range_and_turning_them_off_touch_no_task() {
-    let mut world = world(&[3, 4]);
+    let mut world = World::at(3);
+    world.raise(CLUSTER_VERSION);
+    let mut world = with_web(world);
     let agent = attach(&mut world);
     let mut tasks = vec![start(&mut world, agent)];
     for network in [
@@ -154,7 +158,7 @@ fn turning_addresses_on_moving_the_range_and_turning_them_off_touch_no_task() {
 
 #[test]
 fn blocks_follow_demand_and_a_full_range_is_a_node_condition() {
-    let mut world = world(&[4]);
+    let mut world = world();
     world.commit(cluster(&json!({"range": "10.9.0.0/23"})), Vec::new());
     let busy = attach(&mut world);
     assert_eq!(launch_many(&mut world, busy, 503), 1);
@@ -179,7 +183,7 @@ fn blocks_follow_demand_and_a_full_range_is_a_node_condition() {
 
 #[test]
 fn settings_that_would_break_the_cluster_are_refused() {
-    let mut world = world(&[4]);
+    let mut world = world();
     attach(&mut world);
     attach(&mut world);
     for (network, expected) in [
@@ -207,7 +211,7 @@ fn settings_that_would_break_the_cluster_are_refused() {
 #[test]
 fn the_default_range_yields_to_virtual_ips_unless_it_is_declared_or_in_use() {
     for (is_declared, is_used) in [(false, false), (true, false), (false, true)] {
-        let mut world = world(&[4]);
+        let mut world = world();
         let agent = attach(&mut world);
         let range = "10.216.0.0/13".parse().unwrap();
         let command = Command::SetVirtualIpRange(SetVirtualIpRange { range });
@@ -226,7 +230,7 @@ fn the_default_range_yields_to_virtual_ips_unless_it_is_declared_or_in_use() {
 
 #[test]
 fn a_node_that_joins_without_wireguard_gets_no_tasks() {
-    let mut world = world(&[4]);
+    let mut world = world();
     world.commit(cluster(&json!({"encryption": "wireguard"})), Vec::new());
     let (remote, on_loopback) = (attach(&mut world), world.agent(1, 64));
     let kinds = [remote, on_loopback].map(|it| world.the_agent(it).pressure().map(|it| it.kind));
@@ -238,7 +242,7 @@ fn a_node_that_joins_without_wireguard_gets_no_tasks() {
 
 #[test]
 fn a_restored_cluster_avoids_the_addresses_of_lost_entries() {
-    let mut world = world(&[4]);
+    let mut world = world();
     let agent = attach(&mut world);
     let backup = world.state.clone();
     launch_many(&mut world, agent, 300);
@@ -272,7 +276,7 @@ fn a_restored_cluster_avoids_the_addresses_of_lost_entries() {
 
 #[test]
 fn an_alias_has_one_owner_in_a_namespace_and_restarts_no_task() {
-    let mut world = world(&[4]);
+    let mut world = world();
     let alias = ScopedName::from_key(&service("app"));
     let templates = |world: &World| {
         world
@@ -316,7 +320,7 @@ fn an_alias_has_one_owner_in_a_namespace_and_restarts_no_task() {
 
 #[test]
 fn a_slot_with_a_volume_keeps_its_host_port_while_others_come_and_go() {
-    let mut world = world(&[4]);
+    let mut world = world();
     let (agent, plain) = (
         attach(&mut world),
         with_ports(spec("a", 1), json!([{"name": "a"}])),
@@ -335,7 +339,7 @@ fn a_slot_with_a_volume_keeps_its_host_port_while_others_come_and_go() {
 
 #[test]
 fn one_number_serves_tcp_and_udp() {
-    let mut world = world(&[4]);
+    let mut world = world();
     let agent = attach(&mut world);
     let ports =
         json!([{"name": "a", "port": 20_001, "protocol": "udp"}, {"name": "b", "port": 20_001}]);
@@ -349,7 +353,7 @@ fn one_number_serves_tcp_and_udp() {
 
 #[test]
 fn a_rootless_node_that_joins_inside_the_range_is_reported() {
-    let mut world = world(&[4]);
+    let mut world = world();
     world.commit(cluster(&json!({"range": "192.168.0.0/16"})), Vec::new());
     let agent = attach(&mut world);
     assert!(
@@ -362,7 +366,7 @@ fn a_rootless_node_that_joins_inside_the_range_is_reported() {
 
 #[test]
 fn a_headless_workload_across_rootless_nodes_is_degraded() {
-    let (mut world, key) = (world(&[4]), service("db"));
+    let (mut world, key) = (world(), service("db"));
     let workload = world.serve(
         &key,
         json!({"run": {"image": "a"}, "network": {"headless": true}}),

@@ -16,11 +16,8 @@ use kelson_model::task::TaskState;
 use kelson_model::time::{ClusterTime, WallTime};
 use kelson_scheduler_api::{SchedulerHost as _, SeatId};
 use kelson_simulator::{Cluster, framework_key};
-use kelson_state::command::{
-    Command, RecordTaskMessages, SetClock, SetClusterVersion, TaskMessageUpdate,
-};
+use kelson_state::command::{Command, RecordTaskMessages, SetClock, TaskMessageUpdate};
 use kelson_state::record::Seat;
-use kelson_state::version::CLUSTER_VERSION;
 use kelson_state::{State, TaskRef};
 
 use super::file::Scenario;
@@ -101,8 +98,6 @@ impl<'a> ScenarioRun<'a> {
         let mut cluster = Cluster::new(observer.clone()).unpaced();
         // Scenarios test how a scheduler handles rejected writes and messages.
         cluster.isolates_overuse = false;
-        let version = CLUSTER_VERSION;
-        cluster.apply(Command::SetClusterVersion(SetClusterVersion { version }));
         let epoch = WallTime(scenario.begins.saturating_sub(cluster.now.0));
         cluster.apply(Command::SetClock(SetClock { epoch }));
         let seat = SeatId {

@@ -8,7 +8,7 @@ use kelson_scheduler_api::SeatView;
 use kelson_scheduling::explain::explain_demand;
 use kelson_scheduling::view::StateView;
 use kelson_state::assignment::{AssignedAction, assignment};
-use kelson_state::command::{Command, RegisterAgent, SetClusterVersion};
+use kelson_state::command::{Command, RegisterAgent};
 use proptest::prelude::*;
 use serde_json::{Value, json};
 
@@ -170,7 +170,6 @@ fn whole_ones_and_a_share_of_another_are_refused_with_what_to_ask_for() {
 #[test]
 fn who_has_which_device_outlives_a_snapshot() {
     let mut world = World::new();
-    world.done(Command::SetClusterVersion(SetClusterVersion { version: 2 }));
     let agent = world.attach(with_gpus(&["a"]));
     world.serve(&service("web"), wanting("0.5"));
     let task = world.launch(&service("web"), 0, agent);

@@ -13,7 +13,7 @@ use kelson_scheduling::explain::explain_object;
 use kelson_scheduling::round::RoundMemory;
 use kelson_state::Reply;
 use kelson_state::authz::AccessScope;
-use kelson_state::command::{Command, SetClusterVersion};
+use kelson_state::command::Command;
 use kelson_state::report::{explain_quota, object_status};
 use proptest::prelude::*;
 use serde_json::{Value, json};
@@ -22,11 +22,6 @@ use crate::leader::{Leader, offered};
 use crate::support::world::{
     World, alone, desired, launch, ns, refused, service_in, spec, through_snapshot, with_volume,
 };
-
-/// Lets all members know of namespaces.
-pub(crate) fn upgrade(world: &mut World) {
-    world.done(Command::SetClusterVersion(SetClusterVersion { version: 2 }));
-}
 
 /// The object that declares a namespace.
 pub(crate) fn declaring(path: &str) -> ObjectKey {
@@ -58,7 +53,6 @@ pub(crate) fn try_launch(
 #[test]
 fn a_limit_holds_for_all_below_and_is_said_where_it_refuses() {
     let mut world = World::new();
-    upgrade(&mut world);
     let agent = world.agent(10, 4096);
     declare(&mut world, "shop", limit(2));
     let [shop, checkout, data] = ["shop", "shop/checkout", "data"].map(|it| service_in(it, "web"));
@@ -80,7 +74,6 @@ fn a_limit_holds_for_all_below_and_is_said_where_it_refuses() {
 #[test]
 fn where_a_limit_is_lowered_below_use_nothing_starts_and_it_is_said() {
     let mut world = World::new();
-    upgrade(&mut world);
     let agent = world.agent(10, 4096);
     let key = service_in("shop/checkout", "web");
     world.serve(&key, spec("a", 3));
@@ -111,7 +104,6 @@ fn where_a_limit_is_lowered_below_use_nothing_starts_and_it_is_said() {
 #[test]
 fn a_namespace_is_there_as_long_as_something_stands_in_it_or_a_manifest_declares_it() {
     let mut world = World::new();
-    upgrade(&mut world);
     let agent = world.agent(4, 1024);
     let is_there = |world: &World, expected: &[&str]| {
         let spaces: Vec<&str> = world.state.namespace_paths().into_iter().collect();
@@ -137,7 +129,6 @@ fn a_namespace_is_there_as_long_as_something_stands_in_it_or_a_manifest_declares
 #[test]
 fn a_limit_that_is_full_of_volumes_without_an_owner_says_so() {
     let mut world = World::new();
-    upgrade(&mut world);
     let agent = world.agent(4, 1024);
     let key = service_in("shop/data", "db");
     world.serve(&key, with_volume(spec("a", 1), 200));
@@ -158,7 +149,6 @@ fn a_limit_that_is_full_of_volumes_without_an_owner_says_so() {
 #[test]
 fn what_is_set_by_hand_is_in_force_and_drift_and_what_says_nothing_is_refused() {
     let mut world = World::new();
-    upgrade(&mut world);
     declare(&mut world, "shop", json!({"weight": 2}));
     let shop = declaring("shop");
     world.set_by_hand(&shop, "/spec/weight", json!(3));
@@ -185,7 +175,6 @@ fn what_is_set_by_hand_is_in_force_and_drift_and_what_says_nothing_is_refused() 
 #[test]
 fn by_hand_no_more_is_guaranteed_than_there_is_to_give_and_what_is_too_much_may_be_lowered() {
     let mut world = World::new();
-    upgrade(&mut world);
     let sure = |cpus: &str| json!({"guarantee": {"cpus": cpus}});
     for (path, cpus) in [("shop", "10"), ("shop/a", "4"), ("shop/b", "6")] {
         declare(&mut world, path, sure(cpus));
@@ -227,20 +216,19 @@ fn what_a_namespace_may_hold_is_for_whoever_administers_the_one_around_it() {
 
 #[test]
 fn nothing_is_in_force_before_every_member_knows_it() {
-    let mut world = World::new();
+    let mut world = World::at(1);
     let agent = world.agent(10, 4096);
     let key = service_in("shop", "web");
     world.serve(&key, spec("a", 3));
     declare(&mut world, "shop", limit(0));
     assert_eq!(try_launch(&mut world, &key, 0, agent), None);
-    upgrade(&mut world);
+    world.raise(2);
     assert!(try_launch(&mut world, &key, 1, agent).is_some());
 }
 
 #[test]
 fn whoever_waits_for_a_limit_is_offered_room_once_it_is_raised() {
     let mut leader = Leader::new();
-    upgrade(&mut leader.world);
     let agent = leader.world.agent(10, 4096);
     declare(&mut leader.world, "shop", limit(2));
     leader.wanting("shop/checkout", 5);
@@ -268,7 +256,6 @@ proptest! {
         steps in prop::collection::vec((0..4_u8, 0..PATHS.len(), 0..6_u64), 1..40)
     ) {
         let mut world = World::new();
-        upgrade(&mut world);
         let agent = world.agent(100, 65_536);
         let keys = PATHS.map(|path| service_in(path, "web"));
         for key in &keys {

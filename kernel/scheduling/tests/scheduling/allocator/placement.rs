@@ -9,7 +9,7 @@ use kelson_model::request::{DrainAgent, MoveTasks};
 use kelson_model::task::TaskState;
 use kelson_scheduler_api::{Demand, Operation, Placement, SeatId};
 use kelson_scheduling::explain::explain_demand;
-use kelson_state::command::{Command, CommitTurn, InstallFramework, SetClusterVersion};
+use kelson_state::command::{Command, CommitTurn, InstallFramework};
 use serde_json::{Value, json};
 
 use crate::leader::{Leader, offered};
@@ -319,8 +319,6 @@ fn a_task_that_is_to_move_off_is_not_in_the_way_of_its_successor() {
     let notice = |task: TaskId| Command::MoveTasks(MoveTasks { tasks: vec![task] });
     let successor = |zones: &[&str], constraint: &Value, leave: &dyn Fn(TaskId) -> Command| {
         let mut leader = with_zones(zones);
-        let version = SetClusterVersion { version: 2 };
-        leader.world.done(Command::SetClusterVersion(version));
         let (name, web) = placed("web", "a", one(constraint.clone()));
         leader.world.serve(&service(&name), web.clone());
         let task = leader.world.launch(&service(&name), 0, AgentId(1));
@@ -340,8 +338,6 @@ fn a_task_that_is_to_move_off_is_not_in_the_way_of_its_successor() {
 #[test]
 fn a_slot_with_a_volume_counts_where_that_is_whatever_becomes_of_its_task() {
     let mut leader = with_zones(&["a", "a", "a"]);
-    let version = SetClusterVersion { version: 2 };
-    leader.world.done(Command::SetClusterVersion(version));
     let unique = one(json!({"attribute": "machine", "unique": true}));
     let web = |command: &str| {
         let (name, spec) = placed("web", command, unique.clone());

@@ -4,7 +4,7 @@ use kelson_model::code::Code;
 use kelson_model::id::WorkloadId;
 use kelson_model::namespace::NAMESPACE;
 use kelson_model::object::ObjectKey;
-use kelson_state::command::{Command, CommitTurn, SetClusterVersion};
+use kelson_state::command::{Command, CommitTurn};
 use serde_json::{Value, json};
 
 use crate::leader::{Leader, offered};
@@ -12,9 +12,6 @@ use crate::support::world::{World, counted, demand, desired, ns, refused, seat, 
 
 /// Lets all members know of priorities, and says what a namespace at the top may use.
 pub(crate) fn allow(world: &mut World, namespace: &str, spec: Value) {
-    if world.state.cluster_version < 2 {
-        world.done(Command::SetClusterVersion(SetClusterVersion { version: 2 }));
-    }
     let key = ObjectKey::new(NAMESPACE, ns("default"), namespace);
     world.commit(vec![desired(&key, spec)], Vec::new());
 }

@@ -17,7 +17,7 @@ use kelson_state::report::object_status;
 use proptest::prelude::*;
 use serde_json::{Value, json};
 
-use crate::allocator::namespaces::{declare, declaring, try_launch, upgrade};
+use crate::allocator::namespaces::{declare, declaring, try_launch};
 use crate::leader::{Leader, offered};
 use crate::support::world::{
     World, alone, counted, demand, keeper, launch, seat, service_in, spec, through_snapshot,
@@ -45,7 +45,6 @@ fn health(world: &World) -> (Health, String) {
 #[test]
 fn what_is_reserved_is_offered_to_its_namespace_alone() {
     let mut leader = Leader::new();
-    upgrade(&mut leader.world);
     let [first, second] = [(); 2].map(|()| leader.world.agent(4, 4096));
     declare(&mut leader.world, "shop", reserving(3, 1));
     assert_eq!(keepers(&leader.world), [first]);
@@ -68,7 +67,6 @@ fn what_is_reserved_is_offered_to_its_namespace_alone() {
 fn tasks_take_what_is_reserved_for_them_before_what_is_open_to_all() {
     let offers_in = |namespace: &str| {
         let mut leader = Leader::new();
-        upgrade(&mut leader.world);
         leader.world.agent(4, 4096);
         leader.world.agent(4, 4096);
         declare(&mut leader.world, "shop", reserving(2, 1));
@@ -85,7 +83,6 @@ fn tasks_take_what_is_reserved_for_them_before_what_is_open_to_all() {
 fn of_a_large_workload_an_agent_takes_its_share_at_once_but_no_more_than_is_reserved_there() {
     let agents_of = |reserved: u64| {
         let mut leader = Leader::new();
-        upgrade(&mut leader.world);
         for _ in 0..60 {
             leader.world.agent(4, 4096);
         }
@@ -101,7 +98,6 @@ fn of_a_large_workload_an_agent_takes_its_share_at_once_but_no_more_than_is_rese
 #[test]
 fn packed_tasks_go_to_the_fullest_agent_that_keeps_room_for_them() {
     let mut leader = Leader::new();
-    upgrade(&mut leader.world);
     let [_, second] = [(); 2].map(|()| leader.world.agent(4, 4096));
     declare(&mut leader.world, "shop", reserving(3, 2));
     let web = service_in("shop", "web");
@@ -122,7 +118,6 @@ fn packed_tasks_go_to_the_fullest_agent_that_keeps_room_for_them() {
 #[test]
 fn tasks_that_are_even_over_zones_take_first_what_is_reserved_in_each() {
     let mut leader = Leader::new();
-    upgrade(&mut leader.world);
     let machines = [("db0", "a"), ("web0", "a"), ("db1", "b"), ("web1", "b")];
     let agents = machines.map(|(name, zone)| {
         let mut description = keeper(4, 4096);
@@ -149,7 +144,6 @@ fn tasks_that_are_even_over_zones_take_first_what_is_reserved_in_each() {
 #[test]
 fn a_task_that_takes_less_than_its_template_asks_for_leaves_the_rest_reserved() {
     let mut world = World::new();
-    upgrade(&mut world);
     let agent = world.agent(4, 4096);
     let [data, shop] = ["data", "shop"].map(|it| service_in(it, "web"));
     world.serve(&data, spec("a", 4));
@@ -171,7 +165,6 @@ fn a_task_that_takes_less_than_its_template_asks_for_leaves_the_rest_reserved() 
 #[test]
 fn a_reservation_outlives_all_but_the_word_that_its_agent_is_gone_or_its_manifest() {
     let mut world = World::new();
-    upgrade(&mut world);
     let [first, second] = [(); 2].map(|()| world.agent(4, 4096));
     declare(&mut world, "shop", reserving(3, 1));
     let shop = service_in("shop", "web");
@@ -195,7 +188,6 @@ fn a_reservation_outlives_all_but_the_word_that_its_agent_is_gone_or_its_manifes
 #[test]
 fn where_too_few_agents_will_do_it_is_said_and_the_next_one_is_taken() {
     let mut world = World::new();
-    upgrade(&mut world);
     let first = world.agent(4, 4096);
     let mut wish = reserving(3, 2);
     wish["reservations"][0]["constraints"] = json!([{"attribute": "machine", "like": "m*"}]);
@@ -220,7 +212,6 @@ fn where_too_few_agents_will_do_it_is_said_and_the_next_one_is_taken() {
 #[test]
 fn why_names_the_agents_of_each_reservation_and_what_each_lacks() {
     let mut world = World::new();
-    upgrade(&mut world);
     world.agent(4, 4096);
     let ssd = json!([{"attribute": "disk", "is": "ssd"}]);
     let wishes = json!({"reservations": [
@@ -247,7 +238,6 @@ fn why_names_the_agents_of_each_reservation_and_what_each_lacks() {
 #[test]
 fn what_one_namespace_gives_up_is_reserved_for_another_that_lacks_it() {
     let mut world = World::new();
-    upgrade(&mut world);
     world.agent(4, 4096);
     declare(&mut world, "data", reserving(3, 1));
     declare(&mut world, "shop", reserving(3, 1));
@@ -259,7 +249,6 @@ fn what_one_namespace_gives_up_is_reserved_for_another_that_lacks_it() {
 #[test]
 fn an_agent_that_comes_back_with_less_than_it_keeps_is_named_and_left_with_the_next_manifest() {
     let mut world = World::new();
-    upgrade(&mut world);
     let [small, other] = [(); 2].map(|()| world.agent(4, 4096));
     declare(&mut world, "shop", reserving(3, 1));
     let known = world.the_agent(small);
@@ -282,7 +271,6 @@ fn an_agent_that_comes_back_with_less_than_it_keeps_is_named_and_left_with_the_n
 #[test]
 fn what_others_hold_stays_theirs_and_is_kept_once_it_comes_free() {
     let mut world = World::new();
-    upgrade(&mut world);
     let agent = world.agent(4, 4096);
     let [data, shop] = ["data", "shop"].map(|it| service_in(it, "web"));
     let workload = world.serve(&data, spec("a", 4));
@@ -308,7 +296,6 @@ fn what_others_hold_stays_theirs_and_is_kept_once_it_comes_free() {
 #[test]
 fn who_finds_no_room_is_told_of_what_is_reserved_there_for_others() {
     let mut world = World::new();
-    upgrade(&mut world);
     let agent = world.agent(1, 4096);
     declare(&mut world, "shop", reserving(1, 1));
     let [data, shop] = ["data", "shop"].map(|it| world.serve(&service_in(it, "web"), spec("a", 2)));
@@ -325,7 +312,6 @@ fn who_finds_no_room_is_told_of_what_is_reserved_there_for_others() {
 fn nothing_is_to_move_off_an_agent_that_keeps_room_for_it() {
     for (reserved, moves) in [(json!({}), 1), (reserving(4, 1), 0)] {
         let mut world = World::new();
-        upgrade(&mut world);
         let [first, _] = [(); 2].map(|()| world.agent(4, 65_536));
         declare(&mut world, "shop", reserved);
         let shop = service_in("shop", "web");
@@ -370,7 +356,6 @@ proptest! {
         steps in prop::collection::vec((0..6_u8, 0..PATHS.len(), 0..2_usize, 0..5_u64), 1..60)
     ) {
         let mut world = World::new();
-        upgrade(&mut world);
         let agents = [(); 2].map(|()| world.agent(6, 65_536));
         let keys = PATHS.map(|path| service_in(path, "web"));
         for key in &keys {
@@ -415,7 +400,6 @@ proptest! {
 #[test]
 fn a_namespace_is_not_well_while_an_agent_that_keeps_its_room_takes_no_tasks() {
     let mut world = World::new();
-    upgrade(&mut world);
     let agent = world.agent(4, 4096);
     declare(&mut world, "shop", reserving(3, 1));
     world.set_agent(agent, AgentState::Unreachable);

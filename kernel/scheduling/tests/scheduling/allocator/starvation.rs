@@ -11,7 +11,7 @@ use proptest::prelude::*;
 use serde_json::{Value, json};
 
 use crate::allocator::gangs::{gang, launches, offers, tasks, want, want_such};
-use crate::allocator::namespaces::{declare, upgrade};
+use crate::allocator::namespaces::declare;
 use crate::allocator::priorities::ranked;
 use crate::leader::Leader;
 use crate::support::world::{counted, demand, machine, seat, service_in, template, with_ports};
@@ -62,7 +62,6 @@ fn who_comes_first_with_more_than_one_turn_is_offered_loses_none_of_it_to_others
     ];
     for (rights, priority) in cases {
         let mut leader = Leader::new();
-        upgrade(&mut leader.world);
         declare(&mut leader.world, "a", rights.clone());
         for _ in 0..3 {
             leader.world.agent(1000, 1 << 30);
@@ -84,7 +83,6 @@ proptest! {
         dice in prop::collection::vec(0..60_usize, 24),
     ) {
         let mut leader = Leader::new();
-        upgrade(&mut leader.world);
         let namespaces = ["a", "b", "c"];
         for (namespace, cpus) in namespaces.into_iter().zip(guarantees) {
             let sure = json!({"guarantee": {"cpus": cpus.to_string()}});
@@ -111,7 +109,6 @@ proptest! {
 #[test]
 fn nothing_is_left_for_a_turn_under_way_that_its_seat_could_not_take() {
     let mut leader = Leader::new();
-    upgrade(&mut leader.world);
     let sure = json!({"guarantee": {"cpus": "100"}});
     declare(&mut leader.world, "a", sure);
     want(&mut leader, "a", 2, 50, None);
@@ -242,7 +239,6 @@ fn an_agent_on_which_no_task_has_ended_for_an_hour_is_not_emptied() {
 #[test]
 fn whoever_asks_in_vain_for_many_sorts_of_agents_is_looked_at_in_parts() {
     let mut leader = Leader::new();
-    upgrade(&mut leader.world);
     declare(&mut leader.world, "a", json!({"limit": {"cpus": "0"}}));
     for _ in 0..100 {
         leader.world.agent(1, 1024);

@@ -15,9 +15,7 @@ use kelson_scheduling::explain::{explain_demand, explain_object};
 use kelson_scheduling::round::RoundMemory;
 use kelson_scheduling::view::StateView;
 use kelson_state::Reply;
-use kelson_state::command::{
-    Command, ProcessAgentDeadlines, RecordVolumes, RegisterAgent, SetClusterVersion,
-};
+use kelson_state::command::{Command, ProcessAgentDeadlines, RecordVolumes, RegisterAgent};
 use kelson_state::record::Volume;
 use kelson_state::report::object_status;
 use serde_json::{Value, json};
@@ -28,12 +26,6 @@ use crate::support::world::{
 };
 
 const MI: u64 = 1 << 20;
-
-fn world() -> World {
-    let mut world = World::new();
-    world.done(Command::SetClusterVersion(SetClusterVersion { version: 2 }));
-    world
-}
 
 impl World {
     fn volume(&self, id: u64) -> Arc<Volume> {
@@ -102,7 +94,7 @@ fn disk(world: &World, agent: AgentId) -> u64 {
 
 #[test]
 fn a_slot_keeps_its_volume_and_its_tasks_go_there_and_nowhere_else() {
-    let mut world = world();
+    let mut world = World::new();
     let (one, other) = (world.agent(4, 1024), world.agent(4, 1024));
     let workload = world.serve(&service("db"), with_volume(spec("a", 2), 256));
     assert_eq!(world.homes(workload), []);
@@ -123,7 +115,7 @@ fn a_slot_keeps_its_volume_and_its_tasks_go_there_and_nowhere_else() {
 
 #[test]
 fn a_service_that_is_removed_leaves_its_volumes_to_the_next_one_of_its_name() {
-    let mut world = world();
+    let mut world = World::new();
     let agent = world.agent(4, 1024);
     let key = service("db");
     world.serve(&key, with_volume(spec("a", 1), 100));
@@ -145,7 +137,7 @@ fn a_service_that_is_removed_leaves_its_volumes_to_the_next_one_of_its_name() {
 
 #[test]
 fn a_volume_goes_by_name_alone_and_its_slot_begins_anew() {
-    let mut world = world();
+    let mut world = World::new();
     let (one, other) = (world.agent(4, 1024), world.agent(4, 1024));
     let workload = world.serve(&service("db"), with_volume(spec("a", 1), 256));
     let task = world.launch(&service("db"), 0, one);
@@ -166,7 +158,7 @@ fn a_volume_goes_by_name_alone_and_its_slot_begins_anew() {
 
 #[test]
 fn a_task_goes_on_when_a_volume_goes_that_only_tasks_before_it_had() {
-    let mut world = world();
+    let mut world = World::new();
     let agent = world.agent(4, 1024);
     let key = service("db");
     world.serve(&key, with_volume(spec("a", 1), 100));
@@ -183,7 +175,7 @@ fn a_task_goes_on_when_a_volume_goes_that_only_tasks_before_it_had() {
 
 #[test]
 fn a_new_volume_is_made_beside_the_old_one_where_its_task_may_go_there() {
-    let mut world = world();
+    let mut world = World::new();
     let agent = world.agent(4, 1024);
     let key = service("db");
     world.serve(&key, with_volume(spec("a", 1), 100));
@@ -199,7 +191,7 @@ fn a_new_volume_is_made_beside_the_old_one_where_its_task_may_go_there() {
 
 #[test]
 fn an_orphan_that_is_not_asked_for_is_no_home() {
-    let mut world = world();
+    let mut world = World::new();
     let (agent, key) = (world.agent(4, 1024), service("db"));
     let before = with_volume(spec("a", 1), 100);
     world.serve(&key, before.clone());
@@ -214,7 +206,7 @@ fn an_orphan_that_is_not_asked_for_is_no_home() {
 
 #[test]
 fn a_slot_whose_volumes_are_on_two_agents_waits_until_one_of_them_is_given_up() {
-    let mut world = world();
+    let mut world = World::new();
     let (one, other) = (world.agent(4, 1024), world.agent(4, 1024));
     let key = service("db");
     let mut both = with_volume(spec("a", 1), 100);
@@ -239,7 +231,7 @@ fn a_slot_whose_volumes_are_on_two_agents_waits_until_one_of_them_is_given_up() 
 
 #[test]
 fn no_agent_will_do_while_the_next_task_of_a_slot_would_not_fit_after_the_last_one() {
-    let mut world = world();
+    let mut world = World::new();
     let agent = world.agent(4, 1024);
     let key = service("db");
     let workload = world.serve(&key, with_volume(spec("a", 1), 100));
@@ -260,7 +252,7 @@ fn no_agent_will_do_while_the_next_task_of_a_slot_would_not_fit_after_the_last_o
 
 #[test]
 fn a_slot_may_leave_an_agent_on_which_its_first_task_never_ran() {
-    let mut world = world();
+    let mut world = World::new();
     let (one, other) = (world.agent(4, 1024), world.agent(4, 1024));
     let workload = world.serve(&service("db"), with_volume(spec("a", 1), 256));
     let mut end = |slot_on: AgentId, code: Option<i32>| {
@@ -283,7 +275,7 @@ fn a_slot_may_leave_an_agent_on_which_its_first_task_never_ran() {
 
 #[test]
 fn a_task_with_a_volume_is_waited_for_until_the_volume_is_given_up() {
-    let mut world = world();
+    let mut world = World::new();
     let (one, other) = (world.agent(4, 1024), world.agent(4, 1024));
     let workload = world.serve(&service("db"), with_volume(spec("a", 1), 256));
     let task = world.launch(&service("db"), 0, one);
@@ -302,7 +294,7 @@ fn a_task_with_a_volume_is_waited_for_until_the_volume_is_given_up() {
 
 #[test]
 fn a_volume_that_was_given_up_can_be_again_once_its_agent_is_gone() {
-    let mut world = world();
+    let mut world = World::new();
     let agent = world.agent(4, 1024);
     world.serve(&service("db"), with_volume(spec("a", 1), 256));
     world.launch(&service("db"), 0, agent);
@@ -322,8 +314,6 @@ fn a_volume_that_was_given_up_can_be_again_once_its_agent_is_gone() {
 #[test]
 fn the_new_volume_of_one_slot_is_no_room_for_that_of_another() {
     let mut leader = Leader::new();
-    let version = SetClusterVersion { version: 2 };
-    leader.world.done(Command::SetClusterVersion(version));
     let agent = leader.world.agent(4, 1024);
     let key = service("db");
     let mut spec = with_volume(spec("a", 2), 100);
@@ -348,7 +338,7 @@ fn the_new_volume_of_one_slot_is_no_room_for_that_of_another() {
 
 #[test]
 fn what_an_agent_lost_is_said_and_what_nobody_knew_is_kept() {
-    let mut world = world();
+    let mut world = World::new();
     let agent = world.agent(4, 1024);
     let workload = world.serve(&service("db"), with_volume(spec("a", 1), 256));
     let task = world.launch(&service("db"), 0, agent);
@@ -372,7 +362,7 @@ fn what_an_agent_lost_is_said_and_what_nobody_knew_is_kept() {
 
 #[test]
 fn what_has_the_number_of_a_volume_and_is_anothers_is_not_taken_for_it() {
-    let mut world = world();
+    let mut world = World::new();
     let agent = world.agent(4, 1024);
     world.serve(&service("db"), with_volume(spec("a", 1), 256));
     let task = world.launch(&service("db"), 0, agent);
@@ -390,8 +380,6 @@ fn what_has_the_number_of_a_volume_and_is_anothers_is_not_taken_for_it() {
 #[test]
 fn after_a_restore_a_slot_waits_for_each_agent_that_may_have_its_volume() {
     let mut leader = Leader::new();
-    let version = SetClusterVersion { version: 2 };
-    leader.world.done(Command::SetClusterVersion(version));
     let (one, other) = (leader.world.agent(4, 1024), leader.world.agent(4, 1024));
     let key = service("db");
     let workload = leader.world.serve(&key, with_volume(spec("a", 1), 1));
@@ -425,7 +413,7 @@ fn after_a_restore_a_slot_waits_for_each_agent_that_may_have_its_volume() {
 
 #[test]
 fn a_volume_grows_under_its_task_as_far_as_there_is_room_and_never_shrinks() {
-    let mut world = world();
+    let mut world = World::new();
     let agent = world.agent(4, 1024);
     let key = service("db");
     world.serve(&key, with_volume(spec("a", 1), 256));
@@ -448,7 +436,7 @@ fn a_volume_grows_under_its_task_as_far_as_there_is_room_and_never_shrinks() {
 
 #[test]
 fn the_status_of_a_healthy_object_names_a_volume_that_could_not_grow() {
-    let mut world = world();
+    let mut world = World::new();
     let agent = world.agent(4, 1024);
     let key = service("db");
     let workload = world.serve(&key, with_volume(spec("a", 1), 256));
@@ -475,8 +463,6 @@ fn the_status_of_a_healthy_object_names_a_volume_that_could_not_grow() {
 #[test]
 fn an_agent_that_knows_no_volumes_is_neither_shown_nor_given_a_task_that_has_some() {
     let mut leader = Leader::new();
-    let version = SetClusterVersion { version: 2 };
-    leader.world.done(Command::SetClusterVersion(version));
     let earlier = leader.world.attach(machine(4, 1024));
     let key = service("db");
     let workload = leader.world.serve(&key, with_volume(spec("a", 1), 100));
@@ -496,8 +482,6 @@ fn an_agent_that_knows_no_volumes_is_neither_shown_nor_given_a_task_that_has_som
 #[test]
 fn a_demand_for_one_agent_is_shown_that_one_and_waits_while_it_is_away() {
     let mut leader = Leader::new();
-    let version = SetClusterVersion { version: 2 };
-    leader.world.done(Command::SetClusterVersion(version));
     let agents = [0; 3].map(|_| leader.world.agent(4, 1024));
     let workload = leader
         .world

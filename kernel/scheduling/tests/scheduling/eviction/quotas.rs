@@ -12,7 +12,7 @@ use kelson_state::command::{Command, ProcessAgentDeadlines};
 use kelson_state::report::task_row;
 use serde_json::{Value, json};
 
-use crate::allocator::namespaces::{declare, declaring, upgrade};
+use crate::allocator::namespaces::{declare, declaring};
 use crate::allocator::priorities::ranked;
 use crate::leader::{Leader, offered};
 use crate::support::world::{World, service_in, spec, through_snapshot, with_volume};
@@ -20,7 +20,6 @@ use crate::support::world::{World, service_in, spec, through_snapshot, with_volu
 /// A cluster of two agents.
 fn cluster() -> (World, [AgentId; 2]) {
     let mut world = World::new();
-    upgrade(&mut world);
     let agents = [(); 2].map(|()| world.agent(10, 4096));
     (world, agents)
 }
@@ -227,7 +226,6 @@ fn nobody_goes_for_a_limit_that_volumes_alone_exceed() {
 fn an_agent_gives_notice_for_one_limit_at_a_time_and_takes_tasks_of_others_meanwhile() {
     let mut leader = Leader::new();
     let world = &mut leader.world;
-    upgrade(world);
     let agent = world.agent(10, 4096);
     let [first] = run(world, "shop", spec("a", 1), [agent]);
     let [second] = run(world, "data", spec("a", 1), [agent]);

@@ -8,10 +8,10 @@ use kelson_model::request::{DrainAgent, MoveTasks, ResumeAgent};
 use kelson_model::task::{StopReason, TaskState};
 use kelson_scheduling::rebalance::{RebalanceOptions, plan_moves};
 use kelson_state::Reply;
-use kelson_state::command::{Command, ProcessAgentDeadlines, RegisterAgent, SetClusterVersion};
+use kelson_state::command::{Command, ProcessAgentDeadlines, RegisterAgent};
 use serde_json::{Value, json};
 
-use crate::allocator::namespaces::{declare, upgrade};
+use crate::allocator::namespaces::declare;
 use crate::leader::{Leader, offered};
 use crate::support::world::{World, keeper, service, spec, through_snapshot, with_volume};
 
@@ -93,7 +93,6 @@ fn a_task_goes_where_its_constraint_holds_once_it_does_not_where_it_is() {
 #[test]
 fn a_resumed_agent_takes_tasks_at_once_and_a_value_that_two_have_is_left_to_a_rebalance() {
     let mut world = World::new();
-    world.done(Command::SetClusterVersion(SetClusterVersion { version: 2 }));
     let [agent, second, _] = machines(&mut world, ["a", "a", "b"]);
     let unique = json!({"constraints": [{"attribute": "zone", "unique": true}]});
     run(&mut world, "web", moving(2, unique), &[agent]);
@@ -163,7 +162,6 @@ fn at_a_limit_a_task_moves_that_may_end_first_where_nobody_would_take_what_it_gi
     let moves = |away: u32, limit: &str, is_wanted: bool| {
         let mut leader = Leader::new();
         let world = &mut leader.world;
-        upgrade(world);
         let agents = machines(world, ["a"; 2]);
         let mut api = moving(4, json!({}));
         api["update"] = json!({"maxUnavailable": away, "maxSurge": 1 - away});
@@ -184,7 +182,6 @@ fn at_a_limit_a_task_moves_that_may_end_first_where_nobody_would_take_what_it_gi
 fn what_has_volumes_is_not_whole_or_does_not_say_how_it_moves_stays() {
     let full = |change: &dyn Fn(&mut Value)| {
         let mut world = World::new();
-        world.done(Command::SetClusterVersion(SetClusterVersion { version: 2 }));
         let agents = machines(&mut world, ["a"; 2]);
         let mut web = moving(4, json!({}));
         change(&mut web);
@@ -257,7 +254,6 @@ fn the_last_task_that_another_has_to_be_with_stays() {
 fn with_one_that_moves() -> (Leader, AgentId, TaskId) {
     let mut leader = Leader::new();
     let world = &mut leader.world;
-    world.done(Command::SetClusterVersion(SetClusterVersion { version: 2 }));
     let [agent] = machines(world, ["a"]);
     run(world, "web", moving(1, json!({})), &[agent]);
     let task = world.state.last_task;

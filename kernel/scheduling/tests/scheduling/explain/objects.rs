@@ -11,7 +11,7 @@ use kelson_model::task::TaskState;
 use kelson_model::time::ClusterTime;
 use kelson_scheduler_api::Op;
 use kelson_scheduling::explain::{explain_demand, explain_object};
-use kelson_state::command::{Command, CommitTurn, SetClusterVersion};
+use kelson_state::command::{Command, CommitTurn};
 use serde_json::json;
 
 use crate::leader::{Leader, trapped};
@@ -29,8 +29,6 @@ fn reasons(leader: &Leader) -> Vec<String> {
 #[test]
 fn a_launch_that_was_refused_is_told_for_a_minute_though_later_turns_ask_for_nothing() {
     let mut leader = Leader::new();
-    let version = SetClusterVersion { version: 2 };
-    leader.world.done(Command::SetClusterVersion(version));
     let workload = leader.world.serve(&service("web"), spec("a", 1));
     let turn = leader.one();
     let nowhere = alone(launch(workload, 1, 3, AgentId(99)));
@@ -306,7 +304,6 @@ fn of_very_many_tasks_the_first_are_told_and_the_rest_counted() {
 #[test]
 fn agents_that_are_drained_or_cannot_be_reached_are_counted_among_the_reasons() {
     let mut world = World::new();
-    world.done(Command::SetClusterVersion(SetClusterVersion { version: 2 }));
     let [_, agent, away] = [1, 4, 4].map(|cpus| world.agent(cpus, 1024));
     world.done(Command::DrainAgent(DrainAgent {
         agent,

@@ -10,7 +10,7 @@ use kelson_scheduling::round::RoundMemory;
 use kelson_state::command::Command;
 use serde_json::json;
 
-use crate::support::source_reports::{declare, fault, held_for, report, with_history};
+use crate::support::source_reports::{declare, fault, held_for, report};
 use crate::support::world::{SOURCE, World, desired, revision, service, service_in, spec};
 
 #[test]
@@ -83,7 +83,7 @@ fn an_object_that_was_never_accepted_is_explained_by_what_its_source_says() {
 
 #[test]
 fn an_object_that_was_removed_is_explained_by_its_revision_and_by_no_hold_of_another_source() {
-    let (mut world, web) = (with_history(), service("web"));
+    let (mut world, web) = (World::new(), service("web"));
     declare(&mut world, "other", json!({}));
     world.commit(vec![desired(&web, spec("a", 1))], Vec::new());
     world.commit(Vec::new(), vec![web.clone()]);

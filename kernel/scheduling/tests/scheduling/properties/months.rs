@@ -19,7 +19,7 @@ use kelson_state::{EVICTION_NOTICE, Reply, State};
 use proptest::prelude::*;
 use serde_json::{Value, json};
 
-use crate::allocator::namespaces::{declare, declaring, upgrade};
+use crate::allocator::namespaces::{declare, declaring};
 use crate::eviction::quotas::{look, settle_after};
 use crate::leader::{Leader, trapped};
 use crate::support::world::{alone, demand, keeper, launch, service_in, spec, through_snapshot};
@@ -133,7 +133,6 @@ struct Scene {
 impl Scene {
     fn new() -> Self {
         let mut leader = Leader::new();
-        upgrade(&mut leader.world);
         for cpus in 5..8 {
             leader.world.attach(host(cpus));
         }

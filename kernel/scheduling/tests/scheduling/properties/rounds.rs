@@ -4,7 +4,8 @@ use std::collections::BTreeMap;
 
 use kelson_model::id::AgentId;
 use kelson_model::resources::Resources;
-use kelson_scheduling::round::{Round, RoundMemory, plan_round};
+use kelson_scheduler_api::TurnOutcome;
+use kelson_scheduling::round::{Round, RoundMemory, is_no_op, plan_round};
 use proptest::prelude::*;
 
 use crate::support::generator::{run, steps};
@@ -49,13 +50,15 @@ proptest! {
                 break;
             }
             for turn in &round.turns {
-                // A turn that says nothing while refusals are shown would be committed; it is none
-                // of these.
                 memory.turn_succeeded(turn, &last);
             }
             rounds += 1;
             prop_assert!(rounds < 50, "there is no end of turns");
-            if last.seats.values().any(|seat| !seat.refusals.is_empty()) {
+            // The leader commits even an empty turn that was shown refusals, calls or messages,
+            // which changes the state.
+            let empty = TurnOutcome::default();
+            let is_committed = |seat| !is_no_op(&last, seat, &empty, last.time);
+            if round.turns.iter().any(|turn| is_committed(&turn.request.seat)) {
                 break;
             }
         }

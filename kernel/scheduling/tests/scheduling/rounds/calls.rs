@@ -5,7 +5,7 @@ use kelson_model::id::Index;
 use kelson_scheduler_api::{CallAnswer, Op, RefusalRow, TurnOutcome};
 use kelson_scheduling::explain::explain_object;
 use kelson_scheduling::round::{PlannedTurn, RoundMemory, is_no_op, overlooked_seats};
-use kelson_state::command::{CallFramework, Command, SetClusterVersion};
+use kelson_state::command::{CallFramework, Command};
 
 use crate::leader::{Leader, trapped};
 use crate::support::world::{alone, counted, ns, seat, service, spec, through_snapshot};
@@ -22,8 +22,6 @@ fn call(verb: &str) -> CallFramework {
 /// One whose cluster knows calls, and whose seat has nothing to do.
 fn leader() -> Leader {
     let mut leader = Leader::new();
-    let version = Command::SetClusterVersion(SetClusterVersion { version: 2 });
-    leader.world.done(version);
     leader.world.serve(&service("web"), spec("a", 1));
     leader.settle();
     leader

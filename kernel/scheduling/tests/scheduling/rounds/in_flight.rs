@@ -11,7 +11,7 @@ use kelson_scheduling::round::{PlannedTurn, RoundMemory, TurnEligibility, overlo
 use kelson_state::command::{Command, CommitTurn, InstallFramework};
 use serde_json::json;
 
-use crate::allocator::namespaces::{declare, upgrade};
+use crate::allocator::namespaces::declare;
 use crate::allocator::priorities::{allow, ranked};
 use crate::leader::{Leader, offered, trapped, wake_up};
 use crate::support::world::{
@@ -342,7 +342,6 @@ fn a_part_of_what_is_free_is_smaller_beside_whoever_weighs_more_or_is_guaranteed
     ];
     for (other, waits) in beside {
         let mut leader = Leader::new();
-        upgrade(&mut leader.world);
         leader.world.agent(12, 4096);
         declare(&mut leader.world, "other", other);
         for namespace in ["quick", "other"] {

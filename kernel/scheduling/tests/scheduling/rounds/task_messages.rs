@@ -4,9 +4,7 @@ use kelson_model::id::{AgentId, TaskId};
 use kelson_model::task::TaskState;
 use kelson_scheduler_api::{Op, TaskRow, TurnOutcome};
 use kelson_scheduling::round::{PlannedTurn, is_no_op};
-use kelson_state::command::{
-    CallFramework, Command, RecordTaskMessages, SetClusterVersion, TaskMessageUpdate,
-};
+use kelson_state::command::{CallFramework, Command, RecordTaskMessages, TaskMessageUpdate};
 
 use crate::leader::{Leader, trapped};
 use crate::support::world::{ns, service, spec, through_snapshot};
@@ -14,8 +12,6 @@ use crate::support::world::{ns, service, spec, through_snapshot};
 /// A leader whose cluster knows messages, with two tasks whose seat has nothing to do.
 fn leader() -> (Leader, AgentId, [TaskId; 2]) {
     let mut leader = Leader::new();
-    let version = Command::SetClusterVersion(SetClusterVersion { version: 2 });
-    leader.world.done(version);
     let agent = leader.world.agent(4, 1024);
     leader.world.serve(&service("web"), spec("a", 2));
     let tasks = [0, 1].map(|slot| leader.world.launch(&service("web"), slot, agent));
@@ -242,9 +238,6 @@ fn what_is_said_to_a_task_waits_until_it_has_taken_it_or_ended() {
 #[test]
 fn messages_that_abort_a_turn_only_together_are_all_delivered() {
     let (mut leader, agent, [task, _]) = leader();
-    leader
-        .world
-        .done(Command::SetClusterVersion(SetClusterVersion { version: 3 }));
     for number in 1..=20 {
         record(&mut leader, agent, vec![words(task, number, &["0"], 0)]);
     }

@@ -5,7 +5,7 @@ use kelson_model::quantity::Millis;
 use kelson_model::time::WallTime;
 use kelson_scheduler_api::TurnOutcome;
 use kelson_scheduling::round::{RoundMemory, is_no_op, overlooked_seats, plan_round};
-use kelson_state::command::{Command, CommitTurn, SetClock, SetClusterVersion};
+use kelson_state::command::{Command, CommitTurn, SetClock};
 
 use crate::leader::Leader;
 use crate::support::world::{counted, seat, service, spec, through_snapshot};
@@ -23,8 +23,6 @@ fn set(leader: &mut Leader, wall: u64) {
 /// A leader for whom it is one o'clock, with a seat that waits for two.
 fn waiting() -> Leader {
     let mut leader = Leader::new();
-    let version = SetClusterVersion { version: 2 };
-    leader.world.done(Command::SetClusterVersion(version));
     set(&mut leader, TWO - HOUR);
     leader.world.serve(&service("web"), spec("a", 1));
     let turn = leader.one();

@@ -157,6 +157,8 @@ fn a_secret_is_for_the_agent_of_a_task_that_names_it_and_while_that_has_to_run()
         specification
     };
     let (old, new) = (Digest::of(b"old"), Digest::of(b"new"));
+    world.upload(&old);
+    world.upload(&new);
     world.serve(&web, with(&old));
     let task = world.launch(&web, 0, one);
     world.serve(&web, with(&new));
@@ -186,6 +188,7 @@ fn an_agent_needs_the_files_of_its_living_tasks_and_no_others() {
     let web = service("web");
     let mut specification = spec("a", 1);
     let pinned = Digest::of(b"pinned");
+    world.upload(&pinned);
     specification["run"]["files"] = json!([
         {"path": "a", "source": "a", "digest": pinned.to_string()},
         {"path": "b", "content": "in place"},

@@ -7,7 +7,7 @@ use kelson_model::quantity::Millis;
 use kelson_model::request::{CordonAgent, DeclareGone, DrainAgent, ResumeAgent};
 use kelson_model::task::{StopReason, TaskState};
 use kelson_state::assignment::{AssignedAction, assignment};
-use kelson_state::command::{Command, ProcessAgentDeadlines, SetClusterVersion};
+use kelson_state::command::{Command, ProcessAgentDeadlines};
 
 use crate::support::world::{World, launch, service, spec, through_snapshot};
 
@@ -44,7 +44,6 @@ fn a_drained_agent_gets_nothing_new_and_ends_nothing_by_itself() {
 #[test]
 fn a_cordoned_agent_keeps_its_tasks_and_refuses_launches_until_it_is_resumed() {
     let mut world = World::new();
-    world.done(Command::SetClusterVersion(SetClusterVersion { version: 3 }));
     let agent = world.agent(4, 1024);
     let workload = world.serve(&service("web"), spec("a", 2));
     let task = world.launch(&service("web"), 0, agent);

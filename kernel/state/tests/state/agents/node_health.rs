@@ -8,9 +8,7 @@ use kelson_model::node_health::{ConditionKind, NodeCondition, ProbeReport};
 use kelson_model::object::{Health, RolloutState};
 use kelson_model::task::TaskState;
 use kelson_scheduler_api::Op;
-use kelson_state::command::{
-    Command, RecordNodeHealth, RegisterAgent, SetClusterVersion, SetNetworkFault,
-};
+use kelson_state::command::{Command, RecordNodeHealth, RegisterAgent, SetNetworkFault};
 use kelson_state::network_faults::diagnose;
 use kelson_state::record::NetworkFault;
 use kelson_state::report::{explain_node_conditions, node_conditions, object_status};
@@ -26,7 +24,6 @@ fn ip(node: u8) -> IpAddr {
 
 fn cluster(nodes: u8) -> World {
     let mut world = World::new();
-    world.done(Command::SetClusterVersion(SetClusterVersion { version: 4 }));
     for node in 1..=nodes {
         world.attach(AgentDescription {
             address: ip(node).to_string(),

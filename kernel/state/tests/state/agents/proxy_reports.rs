@@ -1,6 +1,6 @@
 use kelson_model::agent::ProxyReport;
 use kelson_model::id::AgentId;
-use kelson_state::command::{Command, RecordProxy, SetClusterVersion};
+use kelson_state::command::{Command, RecordProxy};
 use kelson_state::report::network_problems;
 
 use crate::support::world::World;
@@ -21,7 +21,6 @@ pub(crate) fn report(problems: &[&str], repairs: u64) -> Command {
 #[test]
 fn each_new_problem_repair_and_recovery_is_one_event() {
     let mut world = World::new();
-    world.done(Command::SetClusterVersion(SetClusterVersion { version: 3 }));
     world.agent(4, 1024);
     let before = world.state.events.len();
     world.done(report(&["full disk"], 0));

@@ -5,7 +5,7 @@ use kelson_model::id::{AgentId, Index, TaskId};
 use kelson_model::request::{DeclareGone, SetLossLimit};
 use kelson_model::task::{ExitCause, TaskState};
 use kelson_state::assignment::full_assignment;
-use kelson_state::command::{Command, ProcessAgentDeadlines, RegisterAgent, SetClusterVersion};
+use kelson_state::command::{Command, ProcessAgentDeadlines, RegisterAgent};
 use kelson_state::{Entry, LEASE, State, apply};
 use serde_json::{Value, json};
 
@@ -126,7 +126,6 @@ fn what_is_fenced_is_lost_once_it_has_ended_however_soon_it_is_to_be_replaced() 
 #[test]
 fn an_agent_is_not_gone_before_what_is_fenced_there_has_ended() {
     let mut world = World::new();
-    world.done(Command::SetClusterVersion(SetClusterVersion { version: 2 }));
     let agent = world.agent(4, 1024);
     let mut spec = waiting("never");
     spec["stop"] = json!({"grace": "2m"});
@@ -256,7 +255,6 @@ fn how_many_may_be_lost_at_once_is_a_setting() {
 #[test]
 fn healing_loses_only_the_named_tasks_that_are_overdue_on_unreachable_agents() {
     let mut world = fleet(6);
-    world.done(Command::SetClusterVersion(SetClusterVersion { version: 4 }));
     let tasks =
         [0, 1, 2].map(|slot| world.launch(&service("web"), slot, AgentId(1 + u64::from(slot))));
     let heal = |world: &mut World, named: &[TaskId]| {
@@ -280,7 +278,6 @@ fn healing_loses_only_the_named_tasks_that_are_overdue_on_unreachable_agents() {
 fn simulated_agents_beside_real_ones_take_no_tasks_and_cause_no_mass_failure() {
     use kelson_model::agent::{SIMULATED, TAKES_TASKS};
     let mut world = World::new();
-    world.done(Command::SetClusterVersion(SetClusterVersion { version: 4 }));
     let simulate = |world: &mut World, mode: &str| {
         let mut description = machine(4, 1024);
         description

@@ -3,7 +3,7 @@
 use kelson_model::id::{AgentId, Index, TaskId, WorkloadId};
 use kelson_model::request::{DeclareGone, FinishRestore};
 use kelson_model::task::TaskState;
-use kelson_state::command::{Command, RecordUnknownTasks, RecordVolumes, SetClusterVersion};
+use kelson_state::command::{Command, RecordUnknownTasks, RecordVolumes};
 use kelson_state::report::object_status;
 use kelson_state::{Records, StartHold};
 
@@ -13,7 +13,7 @@ use crate::support::world::{
 
 /// A world with rows in the tables of an unfinished restore, for the codec's samples.
 pub(crate) fn world_with_rows() -> World {
-    let mut world = World::new();
+    let mut world = World::at(0);
     let mut records = Records::clone(&world.state);
     let tasks = [(TaskId(98), 1_u32)].into_iter().collect();
     records.unaccounted.insert(WorkloadId(99), tasks);
@@ -25,7 +25,6 @@ pub(crate) fn world_with_rows() -> World {
 /// Restores a Service whose tasks are all on the first of two agents.
 fn restored(instances: u32) -> (World, [AgentId; 2], Vec<TaskId>) {
     let mut world = World::new();
-    world.done(Command::SetClusterVersion(SetClusterVersion { version: 3 }));
     let agents = [(); 2].map(|()| world.agent(4, 1024));
     world.serve(&service("web"), spec("a", instances.into()));
     let tasks = (0..instances)
@@ -107,7 +106,6 @@ fn a_replicated_workload_waits_only_in_an_occupied_slot() {
 #[test]
 fn no_member_with_a_volume_starts_beside_an_unmanaged_one() {
     let mut world = World::new();
-    world.done(Command::SetClusterVersion(SetClusterVersion { version: 3 }));
     let agent = world.attach(keeper(4, 1024));
     world.serve(&service("db"), with_volume(template("a", 100, 16), 1));
     let primary = world.launch(&service("db"), 0, agent);
@@ -200,7 +198,6 @@ fn a_singleton_from_git_is_held_until_a_strict_restore_is_finished() {
 #[test]
 fn a_run_waits_for_the_finish_and_for_unmanaged_tasks_in_any_slot() {
     let mut world = World::new();
-    world.done(Command::SetClusterVersion(SetClusterVersion { version: 3 }));
     let (agent, job) = (world.agent(4, 1024), service("job"));
     world.serve(&job, template("a", 100, 16));
     let first = world.launch(&job, 0, agent);
@@ -225,13 +222,12 @@ fn a_run_waits_for_the_finish_and_for_unmanaged_tasks_in_any_slot() {
 
 #[test]
 fn a_snapshot_of_an_older_version_is_held_once_the_version_rises() {
-    let mut world = World::new();
-    world.done(Command::SetClusterVersion(SetClusterVersion { version: 2 }));
+    let mut world = World::at(2);
     let agent = world.agent(4, 1024);
     world.serve(&service("web"), spec("a", 1));
     let task = world.launch(&service("web"), 0, agent);
     world.state = through_snapshot(&world.state.restored_as("another", 1000, &[]));
-    world.done(Command::SetClusterVersion(SetClusterVersion { version: 3 }));
+    world.raise(3);
     report(&mut world, agent, None);
     assert_eq!(hold(&world, task), Some(StartHold::Unaccounted));
 }

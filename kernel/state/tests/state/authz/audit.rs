@@ -5,8 +5,9 @@ use kelson_model::id::{Index, TaskId};
 use kelson_model::principal::Principal;
 use kelson_model::request::{SetField, SetNamespace, StopTask};
 use kelson_state::codec::encode_entry;
-use kelson_state::command::{Command, RecordAudit, SetClusterVersion};
+use kelson_state::command::{Command, RecordAudit};
 use kelson_state::record::AuditRecord;
+use kelson_state::version::CLUSTER_VERSION;
 use kelson_state::{Entry, Reply, RequestOrigin, apply};
 use serde_json::json;
 
@@ -106,9 +107,8 @@ fn from_version_3_a_tenant_evicts_only_its_own_rows_whatever_names_it_uses() {
             value: json!(1),
         })
     };
-    for (version, expected) in [(2, 0), (3, 80)] {
-        let mut world = World::new();
-        world.done(Command::SetClusterVersion(SetClusterVersion { version }));
+    for (version, expected) in [(2, 0), (3, 80), (CLUSTER_VERSION, 80)] {
+        let mut world = World::at(version);
         let mut hashed = world.state.hashed();
         for number in 0..6000 {
             let entry = match (number < 4000, number % 100) {
@@ -143,7 +143,6 @@ fn from_version_3_a_tenant_evicts_only_its_own_rows_whatever_names_it_uses() {
 #[test]
 fn reads_do_not_evict_the_changes_of_their_tenant() {
     let mut world = World::new();
-    world.done(Command::SetClusterVersion(SetClusterVersion { version: 3 }));
     world.apply_entry(&asked(&world, weigh(2)));
     let read = asked(&world, Command::RecordAudit(RecordAudit::ReadUsage(None)));
     for _ in 0..=AuditRecord::MAX_RETAINED {

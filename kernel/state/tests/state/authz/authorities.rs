@@ -3,7 +3,7 @@
 use kelson_model::agent::AgentState;
 use kelson_model::code::Code;
 use kelson_model::id::MemberId;
-use kelson_model::member::MemberDescription;
+use kelson_model::member::{MemberDescription, Supports};
 use kelson_state::command::{AcknowledgeCaRotation, AdmitMember, Command, RemoveMember, RotateCa};
 
 use crate::support::world::{World, through_snapshot};
@@ -36,7 +36,10 @@ fn world() -> World {
             name: name.to_owned(),
             address: format!("{name}:7460"),
             version: "1".to_owned(),
-            ..MemberDescription::default()
+            supports: Supports {
+                oldest: 1,
+                newest: world.state.cluster_version,
+            },
         };
         world.apply(Command::AdmitMember(AdmitMember { description }));
     }

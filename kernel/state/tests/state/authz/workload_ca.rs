@@ -8,7 +8,7 @@ use kelson_model::quantity::Millis;
 use kelson_model::task::TaskState;
 use kelson_state::certificate_names::names_of;
 use kelson_state::command::ChangeWorkloadCa::{Acknowledge, Advance, Create, Reseal, Rotate};
-use kelson_state::command::{ChangeWorkloadCa, Command, SetClusterVersion};
+use kelson_state::command::{ChangeWorkloadCa, Command};
 use kelson_state::record::SealedCa;
 use serde_json::{Value, json};
 
@@ -31,7 +31,6 @@ pub(crate) fn rotate(name: &str) -> Command {
 
 fn world() -> (World, AgentId) {
     let (mut world, mut framework) = (World::new(), install("2"));
-    world.done(Command::SetClusterVersion(SetClusterVersion { version: 4 }));
     framework.description.kinds[0].schema = json!({"$ref": "urn:kelson:template"});
     world.done(Command::InstallFramework(Box::new(framework)));
     let mut node = keeper(8, 8192);

@@ -8,8 +8,9 @@ use kelson_model::member::{MemberDescription, Supports};
 use kelson_model::quantity::Millis;
 use kelson_state::Reply;
 use kelson_state::command::{
-    AdmitMember, Command, CreateToken, RecordMember, RemoveMember, SetClusterVersion, UseToken,
+    AdmitMember, Command, CreateToken, RecordMember, RemoveMember, UseToken,
 };
+use kelson_state::version::CLUSTER_VERSION;
 
 use crate::support::world::{World, refused, secret_of, through_snapshot};
 
@@ -20,7 +21,7 @@ fn describe(name: &str, port: u16) -> MemberDescription {
         version: "1".to_owned(),
         supports: Supports {
             oldest: 1,
-            newest: 2,
+            newest: CLUSTER_VERSION,
         },
     }
 }
@@ -143,7 +144,7 @@ fn a_place_that_was_made_is_taken_by_whoever_comes_first_from_its_address() {
 fn a_member_whose_program_is_older_than_the_cluster_is_not_let_in_and_its_place_stays() {
     let mut world = World::new();
     record(&mut world, 1, "a", 1);
-    world.done(Command::SetClusterVersion(SetClusterVersion { version: 3 }));
+    world.raise(CLUSTER_VERSION + 1);
     assert_eq!(admitted(make_room(&mut world, "b", 2)), 2);
     for reply in [join(&mut world, "x", "b", 2), record(&mut world, 1, "a", 1)] {
         assert_eq!(refused(reply).code, Code::BinaryTooOld);

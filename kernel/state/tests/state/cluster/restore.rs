@@ -2,7 +2,7 @@
 
 use kelson_model::id::{AgentId, MemberId};
 use kelson_state::Reply;
-use kelson_state::command::{Command, LockOut, RegisterAgent, SetClusterVersion};
+use kelson_state::command::{Command, LockOut, RegisterAgent};
 use kelson_state::version::CLUSTER_VERSION;
 
 use crate::support::world::{World, service, spec, through_snapshot};
@@ -10,10 +10,7 @@ use crate::support::world::{World, service, spec, through_snapshot};
 #[test]
 fn a_restored_state_can_be_encoded_at_every_cluster_version() {
     for version in 0..=CLUSTER_VERSION {
-        let mut world = World::new();
-        if version > 0 {
-            world.done(Command::SetClusterVersion(SetClusterVersion { version }));
-        }
+        let mut world = World::at(version);
         let agent = world.agent(4, 1024);
         world.serve(&service("web"), spec("a", 1));
         world.launch(&service("web"), 0, agent);
@@ -32,9 +29,6 @@ fn a_restored_state_can_be_encoded_at_every_cluster_version() {
 #[test]
 fn a_recovered_cluster_keeps_its_locks_and_admits_only_agents_with_skipped_ids() {
     let mut world = World::new();
-    world.done(Command::SetClusterVersion(SetClusterVersion {
-        version: CLUSTER_VERSION,
-    }));
     let known = world.agent(4, 1024);
     world.done(Command::LockOut(LockOut {
         who: "admin".parse().unwrap(),

@@ -121,10 +121,9 @@ impl Fleet {
         let present = (1..=members).map(MemberId).collect();
         let leader = MemberId(1);
         let mut fleet = Self {
-            world: World::new(),
+            world: World::at(2),
             sight: AdvanceUpgrade { leader, present },
         };
-        fleet.world.done(raise(2));
         for id in 1..=members {
             if id > 1 {
                 let description = describe(id, OLD);
@@ -575,8 +574,7 @@ fn an_agent_that_is_away_holds_nobody_up_and_is_drift_that_is_put_right_when_it_
 
 #[test]
 fn where_no_member_has_a_signer_a_cluster_is_at_rest_and_holds_no_version() {
-    let mut world = World::new();
-    world.done(raise(2));
+    let world = World::at(2);
     let (leader, present) = (MemberId(1), vec![MemberId(1)]);
     let sight = AdvanceUpgrade { leader, present };
     let mut fleet = Fleet { world, sight };

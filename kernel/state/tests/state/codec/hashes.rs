@@ -8,7 +8,7 @@ use kelson_model::id::Index;
 use kelson_model::request::{Refusal, SetNamespace, Stage};
 use kelson_model::task::{Exit, TaskState};
 use kelson_state::codec::{StateHash, Table};
-use kelson_state::command::{Command, FailFramework, SetClusterVersion};
+use kelson_state::command::{Command, FailFramework};
 use kelson_state::{Records, Reply, State};
 
 use super::samples;
@@ -90,14 +90,15 @@ fn a_cluster_version_that_brings_no_form_keeps_the_hashes_of_rows() {
     let mut world = World::new();
     let before = world.state.hashed();
     let version = world.state.cluster_version + 1;
-    world.done(Command::SetClusterVersion(SetClusterVersion { version }));
+    world.raise(version);
     let after = world.state.hashed_from(&before);
     let differ = after.tables().zip(before.tables());
     let differ: Vec<Table> = differ
         .filter(|(now, before)| now != before)
         .map(|((table, _), _)| table)
         .collect();
-    assert_eq!(differ, [Table::Head]);
+    // The change of version is an event.
+    assert_eq!(differ, [Table::Head, Table::Events, Table::EventLogs]);
 }
 
 #[test]

@@ -9,16 +9,12 @@ use kelson_model::template_fields::Field;
 use kelson_model::template_reader::TemplateReader;
 use kelson_state::assignment::{AssignedAction, assignment};
 use kelson_state::codec::check_cluster_version;
-use kelson_state::command::{Command, RegisterAgent, SetClusterVersion};
+use kelson_state::command::{Command, RegisterAgent};
 use serde_json::{Value, json};
 
 use crate::support::world::{
     SOURCE, World, desired, install, kind, launch, machine, revision, service, through_snapshot,
 };
-
-fn raise(world: &mut World, version: u32) {
-    world.done(Command::SetClusterVersion(SetClusterVersion { version }));
-}
 
 fn new_templates() -> [Value; 7] {
     let run = json!({"command": "a"});
@@ -36,8 +32,7 @@ fn new_templates() -> [Value; 7] {
 #[test]
 fn version_2_neither_accepts_nor_reads_them_even_in_a_list() {
     for template in new_templates() {
-        let (mut world, web) = (World::new(), service("web"));
-        raise(&mut world, 2);
+        let (mut world, web) = (World::at(2), service("web"));
         let mut listing = install("2");
         listing.description.kinds[0] = kind("Service", &["/tasks/*"]);
         world.done(Command::InstallFramework(Box::new(listing)));
@@ -60,7 +55,7 @@ fn version_2_neither_accepts_nor_reads_them_even_in_a_list() {
         world.serve(&web, spec);
         let templates = |world: &World| world.object(&web).history[0].templates.len();
         assert_eq!(templates(&world), 0);
-        raise(&mut world, 3);
+        world.raise(3);
         assert_eq!(
             (
                 check_cluster_version(&stage, &world.state),
@@ -76,7 +71,6 @@ fn version_2_neither_accepts_nor_reads_them_even_in_a_list() {
 fn an_older_agent_never_receives_them_even_after_a_downgrade() {
     for template in new_templates() {
         let (mut world, web) = (World::new(), service("web"));
-        raise(&mut world, 3);
         let mut current = machine(4, 1024);
         current
             .attributes

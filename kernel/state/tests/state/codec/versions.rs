@@ -34,7 +34,7 @@ fn a_clusters_version_only_goes_up() {
 
 #[test]
 fn what_a_clusters_version_does_not_know_is_refused_by_name_and_changes_nothing() {
-    let mut world = World::new();
+    let mut world = World::at(0);
     world.done(raise(3));
     let before = world.state.clone();
     let set = SetNamespace {
@@ -74,7 +74,7 @@ fn what_a_turn_says_is_never_lost_where_not_every_member_knows_it() {
 
 #[test]
 fn fields_of_templates_that_not_every_member_knows_are_not_written_down() {
-    let mut world = World::new();
+    let mut world = World::at(1);
     let stage = |spec: &Value| {
         Command::Stage(Stage {
             source: SOURCE.to_owned(),
@@ -153,7 +153,7 @@ fn an_unknown_form_command_or_version_is_an_error_that_names_it() {
 
 #[test]
 fn hold_traffic_is_rejected_while_a_member_would_ignore_it() {
-    let mut world = World::new();
+    let mut world = World::at(2);
     world.serve(&service("web"), spec("a", 1));
     let set = |holds: bool| {
         Command::SetField(SetField {

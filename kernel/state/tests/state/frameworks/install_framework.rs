@@ -9,7 +9,7 @@ use kelson_model::text::MESSAGE_BYTES;
 use kelson_scheduler_api::{Op, SeatId};
 use kelson_state::command::{
     Command, CommitTurn, FailFramework, InstallFramework, RecordBlobs, RecordTaskMessages,
-    SetClusterVersion, TaskMessageUpdate, activation_error,
+    TaskMessageUpdate, activation_error,
 };
 use kelson_state::report::object_status;
 use serde_json::json;
@@ -210,7 +210,6 @@ fn when_a_framework_goes_its_workloads_fall_to_the_one_that_waits_for_the_kind()
     let workload = world.workload(&flock());
     let before = world.state.seat_of(&flock()).unwrap();
     let task = launched(&mut world, &before, workload, agent);
-    world.done(Command::SetClusterVersion(SetClusterVersion { version: 2 }));
     world.done(Command::RecordTaskMessages(RecordTaskMessages {
         agent,
         incarnation: 1,
@@ -406,7 +405,6 @@ fn a_framework_that_leaves_git_keeps_no_task_of_a_removed_object_running() {
     birds.description.kinds[0].schema = json!({"x-kelson-ordered-removal": true});
     let mut world = world_with(&[&birds]);
     put_in_force(&mut world, &birds);
-    world.done(Command::SetClusterVersion(SetClusterVersion { version: 2 }));
     let agent = world.agent(8, 1024);
     let workload = world.serve(&flock(), spec("a", 1));
     let seat = world.state.seat_of(&flock()).unwrap();

@@ -6,9 +6,10 @@ use kelson_scheduler_api::Op;
 use kelson_state::Reply;
 use kelson_state::command::{Command, FailFramework};
 use kelson_state::report::object_status;
+use kelson_state::version::CLUSTER_VERSION;
 
 use crate::support::framework_upgrades::{
-    PROBATION, birds, commit, end, flock, on_probation, seat, turn, upgrade,
+    PROBATION, begin_probation, birds, commit, end, flock, on_probation, seat, turn, upgrade,
 };
 use crate::support::world::{World, component, counted, kind, ns, spec, through_snapshot};
 
@@ -75,9 +76,14 @@ fn a_new_component_is_not_healthy_before_a_turn_of_it_has_counted() {
 }
 
 #[test]
-fn that_a_component_fails_is_kept_no_longer_than_its_probation_lasts() {
-    for (failure, after) in [(None, None), (Some("it traps"), Some("WentBack"))] {
-        let (mut world, _) = on_probation(0);
+fn a_failure_is_recorded_after_the_verification_period_from_version_3() {
+    for (version, failure, after) in [
+        (2, None, None),
+        (CLUSTER_VERSION, None, Some("Failing")),
+        (CLUSTER_VERSION, Some("it traps"), Some("WentBack")),
+    ] {
+        let mut world = World::at(version);
+        begin_probation(&mut world, 0);
         let reason = |world: &World| object_status(&world.state, &world.object(&birds())).reason;
         let fails = FailFramework::new(
             birds(),

@@ -2,7 +2,7 @@
 
 use kelson_model::alert::AlertSeverity;
 use kelson_model::history::Outcome;
-use kelson_state::command::{AlertTransition, Command, RecordAlerts, SetClusterVersion};
+use kelson_state::command::{AlertTransition, Command, RecordAlerts};
 
 use crate::support::world::{World, service, spec, through_snapshot};
 
@@ -19,7 +19,6 @@ pub(crate) fn transition(name: &str, reason: Option<&str>) -> Command {
 #[test]
 fn an_alert_fires_and_resolves_once_even_if_its_object_is_deleted() {
     let mut world = World::new();
-    world.done(Command::SetClusterVersion(SetClusterVersion { version: 4 }));
     world.serve(&service("web"), spec("a", 1));
     for name in ["web", "web", "unknown"] {
         world.done(transition(name, Some("Unavailable")));

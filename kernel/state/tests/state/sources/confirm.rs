@@ -224,8 +224,6 @@ fn a_confirmation_is_used_up_when_its_revision_is_accepted() {
 fn a_held_deletion_is_remembered_until_it_is_confirmed_or_reverted() {
     for is_confirmed in [true, false] {
         let mut world = World::new();
-        let upgrade = kelson_state::command::SetClusterVersion { version: 4 };
-        world.done(Command::SetClusterVersion(upgrade));
         world.done(flip(&world, 1, Vec::new()));
         let is_held = |world: &World| world.state.sources[SOURCE].prune_hold().is_some();
         report(&mut world, 2, vec![hold(2, "PruneGuard", &["a"])]);

@@ -2,7 +2,7 @@
 
 use kelson_model::code::Code;
 use kelson_model::overrides::{Order, SetOverride};
-use kelson_state::command::{Command, SetClusterVersion};
+use kelson_state::command::Command;
 use serde_json::json;
 
 use crate::support::sources::{SHOP, accept, order, web, with_shop};
@@ -11,7 +11,6 @@ use crate::support::world::through_snapshot;
 #[test]
 fn a_team_lifts_or_replaces_only_the_pins_and_suspensions_of_a_team() {
     let mut world = with_shop(json!({}));
-    world.done(Command::SetClusterVersion(SetClusterVersion { version: 4 }));
     accept(&mut world, SHOP, vec![web("v1")]);
     for it in [
         Order::Pin(world.applied(SHOP).unwrap()),

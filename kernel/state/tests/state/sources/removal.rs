@@ -7,8 +7,9 @@ use kelson_model::object::Health;
 use kelson_model::request::DeleteVolume;
 use kelson_model::task::{StopReason, TaskState};
 use kelson_state::assignment::{AssignedAction, assignment};
-use kelson_state::command::{Command, SetClusterVersion};
+use kelson_state::command::Command;
 use kelson_state::report::object_status;
+use kelson_state::version::CLUSTER_VERSION;
 use serde_json::{Value, json};
 
 use crate::sources::renames::moved;
@@ -18,11 +19,10 @@ use crate::support::world::{
 
 /// A cluster of this version in which `db` was just removed, with its two tasks.
 fn removed(version: u32, spec: Value) -> (World, WorkloadId, [TaskId; 2]) {
-    let mut world = World::new();
+    let mut world = World::at(version);
     let mut ordered = install("2");
     ordered.description.kinds[0].schema = json!({"x-kelson-ordered-removal": true});
     world.done(Command::InstallFramework(Box::new(ordered)));
-    world.done(Command::SetClusterVersion(SetClusterVersion { version }));
     let (agent, db) = (world.agent(4, 1024), service("db"));
     let workload = world.serve(&db, spec);
     let tasks = [0, 1].map(|slot| world.launch(&db, slot, agent));
@@ -45,7 +45,7 @@ fn orphans(world: &World) -> usize {
 
 #[test]
 fn its_tasks_run_until_its_scheduler_ends_them_and_it_goes_with_the_last() {
-    let (mut world, _, tasks) = removed(2, with_volume(spec("a", 2), 8));
+    let (mut world, _, tasks) = removed(CLUSTER_VERSION, with_volume(spec("a", 2), 8));
     for task in tasks {
         assert!(world.object(&service("db")).is_removed && runs(&world, task));
         assert_eq!(orphans(&world), 0);
@@ -59,7 +59,7 @@ fn its_tasks_run_until_its_scheduler_ends_them_and_it_goes_with_the_last() {
 #[test]
 fn wanted_again_meanwhile_it_is_the_same_workload_with_its_tasks_and_volumes() {
     let with_data = || with_volume(spec("a", 2), 8);
-    let (mut world, workload, tasks) = removed(2, with_data());
+    let (mut world, workload, tasks) = removed(CLUSTER_VERSION, with_data());
     world.kill(tasks[1], StopReason::Removed);
     assert_eq!(world.serve(&service("db"), with_data()), workload);
     let object = world.object(&service("db"));
@@ -71,7 +71,7 @@ fn wanted_again_meanwhile_it_is_the_same_workload_with_its_tasks_and_volumes() {
 
 #[test]
 fn its_tasks_are_asked_to_end_when_another_workload_takes_its_name() {
-    let (mut world, _, tasks) = removed(2, spec("a", 2));
+    let (mut world, _, tasks) = removed(CLUSTER_VERSION, spec("a", 2));
     world.serve(&service("next"), spec("b", 1));
     let renamed = moved(&service("db"), "next", spec("b", 1));
     world.commit(vec![renamed], Vec::new());
@@ -87,7 +87,7 @@ fn beside_members_that_do_not_know_of_an_order_it_goes_as_any_other() {
 
 #[test]
 fn its_volumes_are_not_given_up_as_orphans_are() {
-    let (mut world, ..) = removed(2, with_volume(spec("a", 2), 8));
+    let (mut world, ..) = removed(CLUSTER_VERSION, with_volume(spec("a", 2), 8));
     let (volume, owned) = (VolumeId(1), false);
     let refusal = world.refused(Command::DeleteVolume(DeleteVolume { volume, owned }));
     assert_eq!(refusal.code, Code::VolumeOwned);
@@ -95,7 +95,7 @@ fn its_volumes_are_not_given_up_as_orphans_are() {
 
 #[test]
 fn another_source_does_not_bring_it_back() {
-    let (mut world, workload, tasks) = removed(2, with_volume(spec("a", 2), 8));
+    let (mut world, workload, tasks) = removed(CLUSTER_VERSION, with_volume(spec("a", 2), 8));
     let theirs = desired(&service("db"), spec("b", 1));
     let accept = world.stage("other", vec![theirs], Vec::new());
     world.done(accept);
@@ -106,7 +106,7 @@ fn another_source_does_not_bring_it_back() {
 
 #[test]
 fn its_tasks_are_asked_to_end_when_its_scheduler_sees_to_that_no_more() {
-    let (mut world, _, tasks) = removed(2, with_volume(spec("a", 2), 8));
+    let (mut world, _, tasks) = removed(CLUSTER_VERSION, with_volume(spec("a", 2), 8));
     world.done(Command::InstallFramework(Box::new(install("3"))));
     assert_eq!(tasks.map(|task| runs(&world, task)), [false, false]);
     assert_eq!(orphans(&world), 2);
@@ -114,7 +114,7 @@ fn its_tasks_are_asked_to_end_when_its_scheduler_sees_to_that_no_more() {
 
 #[test]
 fn a_task_that_holds_the_others_up_is_named() {
-    let (mut world, _, tasks) = removed(2, spec("a", 2));
+    let (mut world, _, tasks) = removed(CLUSTER_VERSION, spec("a", 2));
     world.kill(tasks[1], StopReason::Removed);
     let status = |world: &World| object_status(&world.state, &world.object(&service("db")));
     assert_eq!(status(&world).health, Health::Progressing);
@@ -125,7 +125,7 @@ fn a_task_that_holds_the_others_up_is_named() {
 
 #[test]
 fn a_task_that_its_scheduler_has_passed_over_holds_nobody_up() {
-    let (mut world, _, tasks) = removed(2, spec("a", 2));
+    let (mut world, _, tasks) = removed(CLUSTER_VERSION, spec("a", 2));
     let (agent, db) = (world.agent(4, 1024), service("db"));
     world.serve(&db, spec("a", 3));
     let away = world.launch(&db, 2, agent);

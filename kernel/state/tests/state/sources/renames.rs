@@ -9,21 +9,13 @@ use kelson_model::request::DeleteVolume;
 use kelson_model::task::TaskState;
 use kelson_state::Reply;
 use kelson_state::assignment::{AssignedAction, assignment};
-use kelson_state::command::{Command, SetClusterVersion};
+use kelson_state::command::Command;
 use serde_json::Value;
 
 use crate::support::world::{
     SOURCE, World, desired, keeper, ns, seat, service, service_in, spec, through_snapshot,
     with_volume,
 };
-
-fn world() -> World {
-    let mut world = World::new();
-    for version in [1, 2] {
-        world.done(Command::SetClusterVersion(SetClusterVersion { version }));
-    }
-    world
-}
 
 pub(crate) fn moved(key: &ObjectKey, from: &str, spec: Value) -> DesiredObject {
     let mut object = desired(key, spec);
@@ -36,7 +28,7 @@ pub(crate) fn moved(key: &ObjectKey, from: &str, spec: Value) -> DesiredObject {
 
 #[test]
 fn a_renamed_workload_keeps_its_tasks_and_volumes_and_no_turn_counts_that_knew_the_old_name() {
-    let mut world = world();
+    let mut world = World::new();
     let agent = world.attach(keeper(4, 1024));
     let (db, with_data) = (service("db"), || with_volume(spec("a", 1), 8));
     let workload = world.serve(&db, with_data());
@@ -71,7 +63,7 @@ fn a_renamed_workload_keeps_its_tasks_and_volumes_and_no_turn_counts_that_knew_t
 
 #[test]
 fn nothing_is_renamed_that_is_elsewhere_is_suspended_or_would_get_the_volumes_of_another() {
-    let mut world = world();
+    let mut world = World::new();
     let agent = world.attach(keeper(4, 1024));
     let (old, web) = (service("old"), service("web"));
     world.serve(&old, with_volume(spec("a", 1), 8));
@@ -103,7 +95,7 @@ fn nothing_is_renamed_that_is_elsewhere_is_suspended_or_would_get_the_volumes_of
 
 #[test]
 fn a_name_finds_the_tasks_of_its_object_and_of_a_deleted_predecessor() {
-    let mut world = world();
+    let mut world = World::new();
     let agent = world.attach(keeper(4, 1024));
     let mut deploy = |name| {
         world.serve(&service(name), spec("a", 1));
@@ -122,7 +114,7 @@ fn a_name_finds_the_tasks_of_its_object_and_of_a_deleted_predecessor() {
 
 #[test]
 fn watchers_hear_when_the_last_volume_under_a_former_name_goes() {
-    let mut world = world();
+    let mut world = World::new();
     let agent = world.attach(keeper(4, 1024));
     let (web, www) = (service("web"), service("www"));
     world.serve(&web, with_volume(spec("a", 1), 8));

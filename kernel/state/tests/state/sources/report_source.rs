@@ -7,7 +7,7 @@ use kelson_model::source::{Held, Kept};
 use kelson_state::command::Command;
 use serde_json::json;
 
-use crate::support::source_reports::{declare, fault, held_for, report, with_history};
+use crate::support::source_reports::{declare, fault, held_for, report};
 use crate::support::world::{SOURCE, World, desired, is_unchanged, revision, service, spec};
 
 #[test]
@@ -66,7 +66,7 @@ fn rows(world: &World, outcome: Outcome) -> Vec<Option<Revision>> {
 
 #[test]
 fn a_revision_with_the_faults_and_holds_of_the_one_before_has_rows_of_its_own() {
-    let mut world = with_history();
+    let mut world = World::new();
     let both = [Some(revision(8)), Some(revision(9))];
     for observed in both.clone() {
         world.done(Command::ReportSource(SourceReport {
@@ -80,7 +80,7 @@ fn a_revision_with_the_faults_and_holds_of_the_one_before_has_rows_of_its_own() 
 
 #[test]
 fn a_hold_is_not_of_a_revision_that_is_applied_and_has_turned_out() {
-    let mut world = with_history();
+    let mut world = World::new();
     world.commit(vec![desired(&service("web"), spec("a", 1))], Vec::new());
     let (applied, newer) = (world.applied(SOURCE), Some(revision(9)));
     let hold = |world: &mut World, reason: HoldReason, observed: &Option<Revision>| {
@@ -100,7 +100,7 @@ fn a_hold_is_not_of_a_revision_that_is_applied_and_has_turned_out() {
 
 #[test]
 fn a_hold_is_not_of_the_revision_of_a_repository_that_is_behind() {
-    let mut world = with_history();
+    let mut world = World::new();
     let behind = held_for(HoldReason::Behind, Some(revision(8)));
     world.done(Command::ReportSource(behind));
     assert_eq!(rows(&world, Outcome::Held), [None]);
@@ -108,7 +108,7 @@ fn a_hold_is_not_of_the_revision_of_a_repository_that_is_behind() {
 
 #[test]
 fn what_a_source_wanted_before_its_pin_stays_as_an_orphan_of_one_that_deletes() {
-    let (mut world, web, api) = (with_history(), service("web"), service("api"));
+    let (mut world, web, api) = (World::new(), service("web"), service("api"));
     let old = declare(&mut world, "old", json!({"onRemove": "delete"}));
     declare(&mut world, "pinned", json!({}));
     let objects = vec![desired(&web, spec("a", 1)), desired(&api, spec("a", 1))];

@@ -7,16 +7,15 @@ use kelson_model::code::Code;
 use kelson_model::object::{DesiredObject, Health, ObjectKey};
 use kelson_model::request::SetField;
 use kelson_model::time::WallTime;
-use kelson_state::command::{
-    Command, RecordAcme, RecordRouteStatuses, SetClusterVersion, activation_error,
-};
+use kelson_state::command::{Command, RecordAcme, RecordRouteStatuses, activation_error};
 use kelson_state::object::Status;
 use kelson_state::record::{AcmeRecord, IssuedCertificate};
 use kelson_state::report::object_status;
+use kelson_state::version::CLUSTER_VERSION;
 use serde_json::json;
 
 use crate::support::frameworks::{from_git, put_in_force, world_with};
-use crate::support::sources::{SHOP, accept, declaring, with_shop};
+use crate::support::sources::{SHOP, accept, declaring, shop_in, with_shop};
 use crate::support::world::{World, desired, ns, refused};
 
 fn key(namespace: &str) -> ObjectKey {
@@ -29,7 +28,7 @@ fn route(namespace: &str, host: &str) -> DesiredObject {
 }
 
 fn upgraded(mut world: World) -> World {
-    world.done(Command::SetClusterVersion(SetClusterVersion { version: 3 }));
+    world.raise(CLUSTER_VERSION);
     world
 }
 
@@ -78,7 +77,7 @@ fn a_namespace_cannot_take_the_host_of_another() {
         ("*.a.test", "a.test", false),
         ("*.a.test", "x.y.a.test", false),
     ] {
-        let mut world = upgraded(World::new());
+        let mut world = World::new();
         world.commit(vec![route("bank", first)], Vec::new());
         let command = world.stage("other", vec![route("shop", second)], Vec::new());
         if conflicts {
@@ -94,7 +93,7 @@ fn a_namespace_cannot_take_the_host_of_another() {
 
 #[test]
 fn a_declared_source_needs_a_grant_for_routes() {
-    let mut world = upgraded(with_shop(json!({})));
+    let mut world = with_shop(json!({}));
     let command = world.stage(SHOP, vec![route("shop", "a.test")], Vec::new());
     assert_eq!(world.refused(command).code, Code::BeyondRights);
     let granted = json!({"may": {"kinds": ["*", "Route"]}});
@@ -105,7 +104,7 @@ fn a_declared_source_needs_a_grant_for_routes() {
 
 #[test]
 fn manual_edits_are_validated_and_only_an_administrator_changes_hosts() {
-    let mut world = upgraded(World::new());
+    let mut world = World::new();
     world.commit(
         vec![route("bank", "b.test"), route("shop", "s.test")],
         Vec::new(),
@@ -132,7 +131,7 @@ fn manual_edits_are_validated_and_only_an_administrator_changes_hosts() {
 
 #[test]
 fn a_route_waits_for_version_3_and_for_a_status_of_its_generation() {
-    let mut world = with_shop(json!({}));
+    let mut world = shop_in(World::at(2), json!({}));
     world.commit(vec![route("shop", "a.test")], Vec::new());
     let status = |world: &World| object_status(&world.state, &world.object(&key("shop")));
     assert_eq!(status(&world).reason.as_deref(), Some("ClusterVersion"));
@@ -148,7 +147,8 @@ fn a_route_waits_for_version_3_and_for_a_status_of_its_generation() {
 #[test]
 fn a_framework_keeps_its_kind_route_but_cannot_displace_routes_in_use() {
     let framework = from_git("buses", "Route");
-    let mut world = world_with(&[&framework]);
+    let mut world = World::at(2);
+    world.commit(vec![desired(&framework.key, json!({}))], Vec::new());
     put_in_force(&mut world, &framework);
     let mut world = upgraded(world);
     world.commit(vec![declaring("Source", "shop", json!({}))], Vec::new());
@@ -157,13 +157,13 @@ fn a_framework_keeps_its_kind_route_but_cannot_displace_routes_in_use() {
     assert_eq!(world.state.routes().count(), 0);
     assert_eq!(activation_error(&world.state, &framework), None);
 
-    let mut world = upgraded(world_with(&[&framework]));
+    let mut world = world_with(&[&framework]);
     world.commit(vec![route("bank", "b.test")], Vec::new());
     let (_, why) = activation_error(&world.state, &framework).unwrap();
     assert!(why.contains("built-in kind"), "{why}");
 
     let tenant = json!({"may": {"namespaces": ["shop"], "kinds": ["Framework"]}});
-    let mut world = with_shop(tenant);
+    let mut world = shop_in(World::at(2), tenant);
     accept(&mut world, SHOP, vec![desired(&framework.key, json!({}))]);
     assert_eq!(activation_error(&world.state, &framework), None);
     let (_, why) = activation_error(&upgraded(world).state, &framework).unwrap();
@@ -184,14 +184,14 @@ fn tcp_ports_and_foreign_authentication_need_version_4_and_a_grant() {
             value,
         })
     };
-    let mut world = upgraded(with_shop(json!({"may": {"kinds": ["*", "Route"]}})));
+    let mut world = shop_in(World::at(3), json!({"may": {"kinds": ["*", "Route"]}}));
     accept(&mut world, SHOP, vec![route("shop", "a.test")]);
     let early = kelson_state::codec::check_cluster_version(
         &edit("/spec/ingressPool", json!("edge")),
         &world.state,
     );
     assert_eq!(early.unwrap_err().code, Code::ClusterVersionTooLow);
-    world.done(Command::SetClusterVersion(SetClusterVersion { version: 4 }));
+    world.raise(CLUSTER_VERSION);
     for (url, role) in [
         ("http://sso/", Role::Operator),
         ("https://sso.test/", Role::Admin),

@@ -63,6 +63,7 @@ fn a_framework_is_refused_where_somebody_has_to_do_something() {
         let mut world = World::new();
         let key = ObjectKey::new("Framework", ns("shop"), "birds");
         let wanted = json!({"digest": component("2").to_string()});
+        world.upload(&component("2"));
         world.commit(vec![desired(&key, wanted)], Vec::new());
         assert_eq!(standing(&world, &key), None);
         let fail = |digest| FailFramework::new(key.clone(), component(digest), cause, "no");

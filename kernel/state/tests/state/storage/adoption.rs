@@ -4,7 +4,8 @@ use kelson_model::id::VolumeId;
 use kelson_model::request::DeleteVolume;
 use kelson_model::task::TaskState;
 use kelson_scheduler_api::StateWrite;
-use kelson_state::command::{Command, CommitTurn, SetClusterVersion};
+use kelson_state::command::{Command, CommitTurn};
+use kelson_state::version::CLUSTER_VERSION;
 use serde_json::{Value, json};
 
 use crate::support::world::{World, counted, seat, service, spec, through_snapshot};
@@ -26,8 +27,7 @@ fn delete(world: &mut World) {
 
 /// A cluster in which `db` had two volumes and a note, and was deleted.
 fn deleted(version: u32) -> World {
-    let mut world = World::new();
-    world.done(Command::SetClusterVersion(SetClusterVersion { version }));
+    let mut world = World::at(version);
     let agent = world.agent(4, 1024);
     let workload = world.serve(&service("db"), with_volumes(BOTH));
     let task = world.launch(&service("db"), 0, agent);
@@ -66,7 +66,7 @@ fn restore(world: &mut World, names: &[&str]) -> (usize, bool) {
 #[test]
 fn from_version_3_volumes_and_notes_return_before_any_task_runs() {
     assert_eq!(restore(&mut deleted(2), BOTH), (2, false));
-    let mut world = deleted(3);
+    let mut world = deleted(CLUSTER_VERSION);
     for _ in 0..2 {
         assert!(world.state.seats[&seat("default")].pairs.is_empty());
         assert_eq!(restore(&mut world, BOTH), (0, true));
@@ -76,14 +76,14 @@ fn from_version_3_volumes_and_notes_return_before_any_task_runs() {
 
 #[test]
 fn a_note_that_may_be_stale_is_dropped() {
-    let mut partial = deleted(3);
+    let mut partial = deleted(CLUSTER_VERSION);
     partial.done(Command::DeleteVolume(DeleteVolume {
         volume: VolumeId(2),
         owned: false,
     }));
-    let mut restored = deleted(3);
+    let mut restored = deleted(CLUSTER_VERSION);
     restored.state = restored.state.restored_as("another", 1000, &[]);
-    let mut reused = deleted(3);
+    let mut reused = deleted(CLUSTER_VERSION);
     assert_eq!(restore(&mut reused, &["other"]), (2, false));
     delete(&mut reused);
     for mut world in [partial, restored, reused] {

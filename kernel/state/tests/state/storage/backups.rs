@@ -9,7 +9,7 @@ use kelson_model::object::{Health, ObjectKey};
 use kelson_model::request::SetField;
 use kelson_model::task::TaskState;
 use kelson_state::assignment::{AssignedAction, assignment};
-use kelson_state::command::{Command, DeclareAllLost, RecordBackups, SetClusterVersion};
+use kelson_state::command::{Command, DeclareAllLost, RecordBackups};
 use kelson_state::report::object_status;
 use serde_json::{Value, json};
 
@@ -52,7 +52,6 @@ fn at(url: &str) -> Value {
 
 fn running_db() -> (World, TaskId) {
     let mut world = World::new();
-    world.done(Command::SetClusterVersion(SetClusterVersion { version: 4 }));
     let agent = world.agent(4, 1024);
     world.serve(&service("db"), with_volume(spec("a", 1), 1));
     let task = world.launch(&service("db"), 0, agent);
@@ -115,7 +114,6 @@ fn a_failed_backup_degrades_its_store_but_not_its_workload() {
 #[test]
 fn a_tenants_store_needs_a_grant_and_a_directory_needs_host_paths() {
     let mut world = with_shop(json!({}));
-    world.done(Command::SetClusterVersion(SetClusterVersion { version: 4 }));
     let declare = |world: &mut World, url| {
         world.stage(SHOP, vec![desired(&store("shop"), at(url))], Vec::new())
     };

@@ -2,18 +2,11 @@ use kelson_model::code::Code;
 use kelson_model::id::Digest;
 use kelson_model::object::ObjectKey;
 use kelson_model::request::{SetField, Stage};
-use kelson_state::command::{Command, ForgetBlobs, RecordBlobs, SetClusterVersion};
+use kelson_state::command::{Command, ForgetBlobs, RecordBlobs};
 use kelson_state::record::MAX_BLOBS;
 use serde_json::{Value, json};
 
 use crate::support::world::{World, desired, install, ns, revision, service, spec};
-
-/// A cluster whose members know of blobs.
-fn world() -> World {
-    let mut world = World::new();
-    world.done(Command::SetClusterVersion(SetClusterVersion { version: 1 }));
-    world
-}
 
 fn blob(name: &str) -> Digest {
     Digest::of(name.as_bytes())
@@ -52,7 +45,7 @@ fn staging(objects: Vec<kelson_model::object::DesiredObject>) -> Command {
 
 #[test]
 fn what_names_a_blob_is_refused_until_the_members_hold_it() {
-    let mut world = world();
+    let mut world = World::new();
     let service = desired(&service("web"), with_file("page"));
     let framework = desired(&birds(), json!({"digest": blob("wasm")}));
     let mut from_git = install("wasm");
@@ -76,7 +69,7 @@ fn what_names_a_blob_is_refused_until_the_members_hold_it() {
 
 #[test]
 fn a_blob_stays_while_a_row_names_it_and_for_an_hour_after_it_was_stored() {
-    let mut world = world();
+    let mut world = World::new();
     record(&mut world, &["staged", "first", "second", "loose"]);
     world.commit(
         vec![desired(&service("web"), with_file("first"))],
@@ -111,7 +104,7 @@ fn a_blob_stays_while_a_row_names_it_and_for_an_hour_after_it_was_stored() {
 
 #[test]
 fn so_many_blobs_are_held_and_no_more() {
-    let mut world = world();
+    let mut world = World::new();
     let mut last = Ok(());
     let parts = 2 * MAX_BLOBS / RecordBlobs::MAX_PER_ENTRY;
     for part in 0..parts {

@@ -6,7 +6,7 @@ use kelson_model::access::Role;
 use kelson_model::id::Index;
 use kelson_state::Reply;
 use kelson_state::authz::AccessScope;
-use kelson_state::command::{Command, RecordShipping, SetClusterVersion, SetConfig};
+use kelson_state::command::{Command, RecordShipping, SetConfig};
 use kelson_state::record::ConfigContent;
 
 use crate::support::world::World;
@@ -35,25 +35,17 @@ pub(super) fn report(shipped: u64) -> Command {
     })
 }
 
-fn world() -> World {
-    let mut world = World::new();
-    for version in world.state.cluster_version + 1..=4 {
-        world.done(Command::SetClusterVersion(SetClusterVersion { version }));
-    }
-    world
-}
-
 #[test]
 fn only_a_cluster_admin_changes_the_configuration() {
     assert_eq!(
-        set("git/a", None).required_role(&world().state),
+        set("git/a", None).required_role(&World::new().state),
         Some((Role::Admin, AccessScope::ClusterWide))
     );
 }
 
 #[test]
 fn stale_misnamed_and_surplus_entries_are_rejected() {
-    let mut world = world();
+    let mut world = World::new();
     for number in 0..16 {
         world.done(set(&format!("log-sink/{number}"), None));
     }
@@ -71,7 +63,7 @@ fn stale_misnamed_and_surplus_entries_are_rejected() {
 
 #[test]
 fn a_sink_keeps_its_position_through_late_reports_and_updates() {
-    let mut world = world();
+    let mut world = World::new();
     world.done(set("log-sink/logs", None));
     let created = world.state.index;
     world.done(report(created.0));

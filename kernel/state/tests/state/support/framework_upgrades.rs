@@ -6,8 +6,7 @@ use kelson_model::quantity::Millis;
 use kelson_scheduler_api::{Op, SeatId, StateWrite};
 use kelson_state::Reply;
 use kelson_state::command::{
-    Command, CommitTurn, EndProbation, InstallFramework, RecordBlobs, SetClusterVersion,
-    UpgradeFramework,
+    Command, CommitTurn, EndProbation, InstallFramework, RecordBlobs, UpgradeFramework,
 };
 use kelson_state::record::{DryRun, SeatPrediction};
 use serde_json::json;
@@ -94,9 +93,6 @@ pub(crate) fn begin_probation(world: &mut World, ends: u32) -> [TaskId; 2] {
 
 pub(crate) fn on_probation(ends: u32) -> (World, [TaskId; 2]) {
     let mut world = World::new();
-    for version in [1, 2] {
-        world.done(Command::SetClusterVersion(SetClusterVersion { version }));
-    }
     let tasks = begin_probation(&mut world, ends);
     (world, tasks)
 }

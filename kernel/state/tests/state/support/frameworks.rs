@@ -29,6 +29,7 @@ pub(crate) fn world_with(frameworks: &[&InstallFramework]) -> World {
 }
 
 pub(crate) fn put_in_force(world: &mut World, install: &InstallFramework) {
+    world.upload(&install.component);
     world.done(Command::InstallFramework(Box::new(install.clone())));
 }
 

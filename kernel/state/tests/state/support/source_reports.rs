@@ -7,7 +7,6 @@ use kelson_model::object::{ObjectKey, Sync};
 use kelson_model::reason::HoldReason;
 use kelson_model::request::SourceReport;
 use kelson_model::source::{Fault, Held};
-use kelson_state::command::{Command, SetClusterVersion};
 use serde_json::Value;
 
 use crate::support::world::{SOURCE, World, desired, ns, revision};
@@ -32,14 +31,6 @@ pub(crate) fn fault(line: u32) -> Fault {
         column: 3,
         ..Fault::for_file(Code::UnknownField, "web.yaml", "is no number", "")
     }
-}
-
-pub(crate) fn with_history() -> World {
-    let mut world = World::new();
-    for version in [1, 2] {
-        world.done(Command::SetClusterVersion(SetClusterVersion { version }));
-    }
-    world
 }
 
 pub(crate) fn held_for(reason: HoldReason, observed: Option<Revision>) -> SourceReport {

@@ -3,7 +3,6 @@
 use kelson_model::declared::SOURCE as KIND;
 use kelson_model::object::{DesiredObject, ObjectKey};
 use kelson_model::overrides::{Order, SetOverride};
-use kelson_state::command::{Command, SetClusterVersion};
 use serde_json::Value;
 
 use crate::support::world::{World, desired, ns, service_in, spec};
@@ -16,10 +15,10 @@ pub(crate) fn declaring(kind: &str, name: &str, spec: Value) -> DesiredObject {
 
 /// A cluster in which `shop` is declared so.
 pub(crate) fn with_shop(spec: Value) -> World {
-    let mut world = World::new();
-    for version in [1, 2] {
-        world.done(Command::SetClusterVersion(SetClusterVersion { version }));
-    }
+    shop_in(World::new(), spec)
+}
+
+pub(crate) fn shop_in(mut world: World, spec: Value) -> World {
     world.commit(vec![declaring(KIND, "shop", spec)], Vec::new());
     world
 }

@@ -20,11 +20,12 @@ use kelson_model::volume::{VOLUMES_ATTRIBUTE, VolumeLabel};
 use kelson_scheduler_api::{Demand, Op, Operation, Placement, RefusalRow, SeatId};
 use kelson_state::codec::{SnapshotDecoder, chunks};
 use kelson_state::command::{
-    BootstrapCluster, Command, CommitTurn, CreateToken, InstallFramework, RecordStatuses,
-    RegisterAgent, SetAgentState,
+    BootstrapCluster, Command, CommitTurn, CreateToken, InstallFramework, RecordBlobs,
+    RecordStatuses, RegisterAgent, SetAgentState, SetClusterVersion,
 };
 use kelson_state::object::Object;
 use kelson_state::record::{Agent, Task};
+use kelson_state::version::CLUSTER_VERSION;
 use kelson_state::{Entry, Records, Reply, State, TaskRef, apply, broken_invariants};
 use serde_json::{Value, json};
 
@@ -304,12 +305,30 @@ impl World {
 
     /// A cluster with a framework for `Service` and `Duo`, and no agent.
     pub(crate) fn new() -> Self {
+        Self::at(CLUSTER_VERSION)
+    }
+
+    /// The same at a cluster version. Only tests of an older version's behaviour need it.
+    pub(crate) fn at(version: u32) -> Self {
         let mut world = Self::empty();
         world.done(Command::BootstrapCluster(BootstrapCluster {
             cluster: "test".to_owned(),
         }));
+        if version > 0 {
+            world.raise(version);
+        }
         world.done(Command::InstallFramework(Box::new(install("1"))));
         world
+    }
+
+    /// Records that the members have this file.
+    pub(crate) fn upload(&mut self, digest: &Digest) {
+        let blobs = vec![(digest.clone(), 9)];
+        self.done(Command::RecordBlobs(RecordBlobs { blobs }));
+    }
+
+    pub(crate) fn raise(&mut self, version: u32) {
+        self.done(Command::SetClusterVersion(SetClusterVersion { version }));
     }
 
     /// A cluster before its first entry.

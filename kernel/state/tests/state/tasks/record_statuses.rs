@@ -7,7 +7,7 @@ use kelson_model::session::SessionEnd;
 use kelson_model::task::{CheckState, Exit, ExitCause, StopReason, TaskState, TaskStatus};
 use kelson_state::RowKey;
 use kelson_state::codec::{decode_entry, encode_entry};
-use kelson_state::command::{Command, RecordStatuses, RegisterAgent, SetClusterVersion};
+use kelson_state::command::{Command, RecordStatuses, RegisterAgent};
 use serde_json::json;
 
 use crate::support::world::{
@@ -305,7 +305,6 @@ fn with_restartable_task() -> (World, TaskId) {
         kind.schema = json!({"x-kelson-restart-in-place": true});
     }
     world.done(Command::InstallFramework(Box::new(restarting)));
-    world.done(Command::SetClusterVersion(SetClusterVersion { version: 4 }));
     world.say(task, TaskState::Running);
     (world, task)
 }

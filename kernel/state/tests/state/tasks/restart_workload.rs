@@ -3,7 +3,7 @@ use kelson_model::id::TaskId;
 use kelson_model::object::Sync;
 use kelson_model::request::RestartWorkload;
 use kelson_scheduler_api::Op;
-use kelson_state::command::{Command, RecordTaskAccess, SetClusterVersion, TaskTool};
+use kelson_state::command::{Command, RecordTaskAccess, TaskTool};
 
 use crate::support::world::{World, service, spec, through_snapshot};
 
@@ -22,12 +22,6 @@ pub(crate) fn exec() -> Command {
     })
 }
 
-fn world() -> World {
-    let mut world = World::new();
-    world.done(Command::SetClusterVersion(SetClusterVersion { version: 3 }));
-    world
-}
-
 fn template_ids(world: &World) -> Vec<u64> {
     world
         .object(&service("web"))
@@ -40,7 +34,7 @@ fn template_ids(world: &World) -> Vec<u64> {
 
 #[test]
 fn a_restart_changes_the_templates_once_and_the_specification_never() {
-    let (mut world, key) = (world(), service("web"));
+    let (mut world, key) = (World::new(), service("web"));
     world.serve(&key, spec("a", 1));
     let first = template_ids(&world);
     world.done(restart("web"));
@@ -61,7 +55,7 @@ fn a_restart_changes_the_templates_once_and_the_specification_never() {
 
 #[test]
 fn a_restart_retries_a_failed_restart_but_not_a_failed_change() {
-    let (mut world, key) = (world(), service("web"));
+    let (mut world, key) = (World::new(), service("web"));
     let workload = world.serve(&key, spec("a", 1));
     let fail = |world: &mut World, generation| {
         let good = Op::SetGoodGeneration {

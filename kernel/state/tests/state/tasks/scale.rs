@@ -8,8 +8,9 @@ use kelson_model::object::Sync;
 use kelson_model::request::SetField;
 use kelson_scheduler_api::Op;
 use kelson_state::codec::check_cluster_version;
-use kelson_state::command::{Command, Scale, ScaleChange, SetClusterVersion};
+use kelson_state::command::{Command, Scale, ScaleChange};
 use kelson_state::report::object_status;
+use kelson_state::version::CLUSTER_VERSION;
 use serde_json::{Value, json};
 
 use super::workload_record::undo;
@@ -43,12 +44,11 @@ pub(crate) fn scale(workload: WorkloadId, from: u32, to: u32) -> Command {
 }
 
 fn world_with(version: u32, schema: &Value) -> World {
-    let (mut world, mut framework) = (World::new(), install("2"));
+    let (mut world, mut framework) = (World::at(version), install("2"));
     for kind in &mut framework.description.kinds {
         kind.schema = schema.clone();
     }
     world.done(Command::InstallFramework(Box::new(framework)));
-    world.done(Command::SetClusterVersion(SetClusterVersion { version }));
     world
 }
 
@@ -60,7 +60,7 @@ fn autoscaled(command: &str, min: u32, max: u32) -> Value {
 
 /// Web at generation 1, scaled to 7.
 fn scaled() -> (World, WorkloadId) {
-    let mut world = world_with(4, &json!({"x-kelson-autoscale": true}));
+    let mut world = world_with(CLUSTER_VERSION, &json!({"x-kelson-autoscale": true}));
     let workload = world.serve(&service("web"), autoscaled("a", 0, 20));
     world.operate(
         "default",
@@ -189,7 +189,7 @@ fn the_rollback_of_a_version_without_a_policy_resumes_autoscaling() {
 #[test]
 fn an_undo_removes_the_policy_only_if_it_replaces_no_task() {
     for (command, expected) in [("b", 7), ("a", 1)] {
-        let mut world = world_with(4, &json!({"x-kelson-autoscale": true}));
+        let mut world = world_with(CLUSTER_VERSION, &json!({"x-kelson-autoscale": true}));
         world.serve(&service("web"), spec("a", 1));
         let workload = world.serve(&service("web"), autoscaled(command, 0, 20));
         world.done(scale(workload, 1, 7));
@@ -249,7 +249,7 @@ fn a_field_of_the_kind_named_autoscale_is_left_to_its_scheduler() {
         json!({}),
         json!({"x-kelson-autoscale": true, "properties": {"autoscale": {}}}),
     ] {
-        let mut world = world_with(4, &schema);
+        let mut world = world_with(CLUSTER_VERSION, &schema);
         world.serve(&service("web"), autoscaled("a", 3, 20));
         let object = world.object(&service("web"));
         assert_eq!(object.scale, None);

@@ -9,8 +9,9 @@ use kelson_model::task::{TaskState, TaskStatus};
 use kelson_model::task_security::RUNS_AS_ROOT;
 use kelson_state::assignment::{AssignedAction, assignment, needs_file, secret_of};
 use kelson_state::codec::check_cluster_version;
-use kelson_state::command::{Command, RecordBlobs, SetClusterVersion};
+use kelson_state::command::{Command, RecordBlobs};
 use kelson_state::endpoints::endpoints_of;
+use kelson_state::version::CLUSTER_VERSION;
 use serde_json::{Value, json};
 
 use crate::support::world::{
@@ -19,8 +20,7 @@ use crate::support::world::{
 };
 
 fn world(version: u32) -> (World, AgentId) {
-    let (mut world, mut framework, mut node) = (World::new(), install("2"), machine(4, 1024));
-    world.done(Command::SetClusterVersion(SetClusterVersion { version }));
+    let (mut world, mut framework, mut node) = (World::at(version), install("2"), machine(4, 1024));
     framework.description.kinds[0].schema = json!({"$ref": "urn:kelson:template"});
     world.done(Command::InstallFramework(Box::new(framework)));
     node.attributes
@@ -104,7 +104,7 @@ fn a_launch_obeys_the_rules_of_every_ancestor() {
             vec![&process, &as_user("00:1"), &step(&as_user("root"))],
         ),
     ] {
-        let (mut world, agent) = world(3);
+        let (mut world, agent) = world(CLUSTER_VERSION);
         declare(&mut world, "default", "shop", &rules);
         declare(&mut world, "shop", "eu", &lax);
         for (index, template) in rejected.into_iter().enumerate() {
@@ -134,7 +134,7 @@ fn a_launch_obeys_the_rules_of_every_ancestor() {
 
 #[test]
 fn a_manual_edit_may_remove_a_violation_but_not_add_one() {
-    let ((mut world, _), web) = (world(3), service_in("shop", "web"));
+    let ((mut world, _), web) = (world(CLUSTER_VERSION), service_in("shop", "web"));
     world.serve(&web, spec("a", 1));
     declare(
         &mut world,
@@ -178,7 +178,7 @@ fn privileges_need_a_top_level_grant_that_descendants_can_only_narrow() {
         ("devices", device("/dev/drive"), false, false),
     ] {
         let step = json!({"name": "a", "run": {"image": "a", field: value}});
-        let ((mut world, agent), key) = (world(4), service_in("shop/eu", "web"));
+        let ((mut world, agent), key) = (world(CLUSTER_VERSION), service_in("shop/eu", "web"));
         let workload = world.serve(&key, json!({"run": {"image": "a"}, "init": [step]}));
         let rules = [
             (&all, &unset, if_granted),
@@ -201,7 +201,7 @@ fn privileges_need_a_top_level_grant_that_descendants_can_only_narrow() {
 
 #[test]
 fn a_namespace_caps_limits_but_not_requests_and_resends_its_tasks() {
-    let ((mut world, agent), web) = (world(4), service_in("shop/eu", "web"));
+    let ((mut world, agent), web) = (world(CLUSTER_VERSION), service_in("shop/eu", "web"));
     world.serve(&web, json!({"run": {"command": "a"}, "limits": "none"}));
     let (task, shop) = (
         world.launch(&web, 0, agent),
@@ -241,7 +241,7 @@ fn a_namespace_caps_limits_but_not_requests_and_resends_its_tasks() {
 
 #[test]
 fn a_root_user_that_an_agent_reports_is_a_violation_of_its_generation_only() {
-    let ((mut world, agent), web) = (world(4), service_in("shop", "web"));
+    let ((mut world, agent), web) = (world(CLUSTER_VERSION), service_in("shop", "web"));
     world.serve(&web, json!({"run": {"image": "a"}}));
     let task = world.launch(&web, 0, agent);
     declare(&mut world, "default", "shop", &json!({"allowRoot": false}));
@@ -262,7 +262,7 @@ fn a_root_user_that_an_agent_reports_is_a_violation_of_its_generation_only() {
 #[test]
 fn an_unready_task_gets_traffic_only_if_it_is_published_without_a_headless_name() {
     for (is_published, is_headless) in [(false, false), (true, false), (true, true)] {
-        let ((mut world, agent), web) = (world(4), service("web"));
+        let ((mut world, agent), web) = (world(CLUSTER_VERSION), service("web"));
         let network = json!({"publishNotReady": is_published, "headless": is_headless});
         world.serve(
             &web,
@@ -307,14 +307,14 @@ fn version_2_neither_accepts_nor_reads_the_rules() {
         check_cluster_version(&edit, &world.state).unwrap_err().code == Code::ClusterVersionTooLow
     );
     world.refused(edit);
-    world.done(Command::SetClusterVersion(SetClusterVersion { version: 3 }));
+    world.raise(3);
     assert!(world.state.declared("shop").unwrap().security.is_some());
     assert!(through_snapshot(&world.state) == world.state);
 }
 
 #[test]
 fn files_and_secrets_of_init_steps_and_registries_are_retained_and_given_only_to_their_agent() {
-    let ((mut world, agent), web) = (world(3), service("web"));
+    let ((mut world, agent), web) = (world(CLUSTER_VERSION), service("web"));
     let blob = |name: &str| Digest::of(name.as_bytes());
     let secret = |name| json!({"secretRef": name, "digest": blob(name)});
     let all = ["main", "step", "variable", "file"].map(blob);

@@ -11,7 +11,7 @@ use kelson_model::task::{Exit, StopReason, TaskState, TaskStatus};
 use kelson_model::workload_record::FailureCause;
 use kelson_scheduler_api::Op;
 use kelson_state::authz::AccessScope;
-use kelson_state::command::{Command, SetClusterVersion};
+use kelson_state::command::Command;
 use kelson_state::lifecycle::rollback::{UndoTarget, plan_undo};
 use kelson_state::record::WorkloadRecord;
 use serde_json::json;
@@ -39,12 +39,6 @@ pub(crate) fn put_rows(world: &mut World) {
     world.launch(&key, 0, agent);
     world.serve(&key, spec("b", 1));
     world.done(undo("undone", 2, 1));
-}
-
-fn world() -> World {
-    let mut world = World::new();
-    world.done(Command::SetClusterVersion(SetClusterVersion { version: 4 }));
-    world
 }
 
 fn run_out_of_memory(world: &mut World, task: TaskId) {
@@ -97,7 +91,7 @@ fn undo_last(world: &mut World) -> Option<String> {
 
 #[test]
 fn routine_events_evict_no_failure_and_nothing_of_other_workloads_or_nodes() {
-    let (mut world, keys) = (world(), ["web", "busy"].map(service));
+    let (mut world, keys) = (World::new(), ["web", "busy"].map(service));
     let agent = world.agent(4, 1024);
     for key in &keys {
         world.serve(key, spec("a", 1));
@@ -154,7 +148,7 @@ fn routine_events_evict_no_failure_and_nothing_of_other_workloads_or_nodes() {
 
 #[test]
 fn replacements_after_crashes_are_counted_however_long_tasks_were_healthy() {
-    let (mut world, key) = (world(), service("web"));
+    let (mut world, key) = (World::new(), service("web"));
     let agent = world.agent(4, 1024);
     world.serve(&key, spec("a", 1));
     for count in 0..25 {
@@ -194,7 +188,7 @@ fn replacements_after_crashes_are_counted_however_long_tasks_were_healthy() {
 
 #[test]
 fn an_undo_outlasts_the_same_manifest_and_drift_correction_but_not_a_change() {
-    let (mut world, key) = (world(), service("web"));
+    let (mut world, key) = (World::new(), service("web"));
     deploy(&mut world, "good");
     deploy(&mut world, "bad");
     assert_eq!(world.refused(undo("web", 1, 1)).code, Code::StalePlan);
@@ -213,7 +207,7 @@ fn an_undo_outlasts_the_same_manifest_and_drift_correction_but_not_a_change() {
 
 #[test]
 fn each_undo_goes_further_back_and_skips_edits_and_failed_versions() {
-    let (mut world, key) = (world(), service("web"));
+    let (mut world, key) = (World::new(), service("web"));
     deploy(&mut world, "v1");
     deploy(&mut world, "v2");
     world.serve(&key, spec("never healthy", 1));
@@ -230,7 +224,7 @@ fn each_undo_goes_further_back_and_skips_edits_and_failed_versions() {
 #[test]
 fn a_pin_makes_a_proven_version_good_at_once_and_an_unproven_one_not() {
     for (command, good) in [("v1", 4), ("canary", 3)] {
-        let (mut world, key) = (world(), service("web"));
+        let (mut world, key) = (World::new(), service("web"));
         deploy(&mut world, "v1");
         world.serve(&key, spec("canary", 1));
         deploy(&mut world, "v2");
@@ -245,7 +239,7 @@ fn a_pin_makes_a_proven_version_good_at_once_and_an_unproven_one_not() {
 
 #[test]
 fn a_team_sees_the_suspensions_of_its_child_namespaces() {
-    let mut world = world();
+    let mut world = World::new();
     let key = ObjectKey::new("Service", ns("shop/eu"), "web");
     world.commit(vec![desired(&key, spec("a", 1))], Vec::new());
     let source = world.object(&key).source.clone().unwrap();
@@ -270,7 +264,7 @@ fn a_team_pins_only_applied_revisions_of_a_source_that_stays_in_its_namespace() 
             AccessScope::ClusterWide,
         ),
     ] {
-        let mut world = world();
+        let mut world = World::new();
         world.commit(
             vec![desired(
                 &ObjectKey::new("Source", ns("shop"), "own"),
