@@ -1,5 +1,5 @@
 //! Lists the committed web UI bundle for `src/processes/web_ui.rs`, so a build needs no Node.js,
-//! records the commit, and links the binary at a fixed address.
+//! and records the commit.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -17,12 +17,6 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
         "cargo::rustc-env=KELSON_BUILT_FROM={}",
         commit.unwrap_or_default()
     );
-    // Otherwise each process relocates its own copy of the constants, 4 MB, which also takes a
-    // third of a command's start. Libraries, the heap and stacks keep their random addresses.
-    let is_static = env::var("CARGO_CFG_TARGET_FEATURE").is_ok_and(|it| it.contains("crt-static"));
-    if env::var("CARGO_CFG_TARGET_ENV")? == "gnu" && !is_static {
-        println!("cargo::rustc-link-arg-bin=kelson=-no-pie");
-    }
     let mut files = Vec::new();
     collect(Path::new(BUNDLE), &mut files)
         .map_err(|error| format!("cannot list {BUNDLE}: {error}"))?;
