@@ -49,18 +49,10 @@ fn observe(scenario: &str, release: &Path) -> Value {
     serde_json::from_slice(&output.stdout).unwrap()
 }
 
+/// Compares with each release that has the scenario's feature, and so a record of it.
 fn assert_compatible(scenario: &str) {
-    assert_compatible_with(releases(), scenario);
-}
-
-/// For a scenario about features that 24fd0100 lacks.
-fn assert_compatible_since_version_3(scenario: &str) {
     let mut releases = releases();
-    releases.retain(|it| !it.ends_with("24fd0100"));
-    assert_compatible_with(releases, scenario);
-}
-
-fn assert_compatible_with(releases: Vec<PathBuf>, scenario: &str) {
+    releases.retain(|it| it.join(format!("{scenario}.json")).exists());
     assert!(!releases.is_empty());
     for release in releases {
         let file = release.join(format!("{scenario}.json"));
@@ -131,12 +123,12 @@ fn a_released_agent_resumes_with_its_volume_and_secret_and_a_saved_plan_applies(
 
 #[test]
 fn no_openapi_operation_or_schema_is_lost() {
-    assert_compatible_since_version_3("openapi");
+    assert_compatible("openapi");
 }
 
 #[test]
 fn a_released_java_component_passes_its_scenarios() {
-    assert_compatible_since_version_3("java");
+    assert_compatible("java");
 }
 
 #[test]
@@ -144,13 +136,34 @@ fn a_released_node_serves_its_container_from_its_settings_catalog_and_caches() {
     if !cfg!(target_arch = "x86_64") {
         kelson_testkit::skip("the fixture's caches are for x86-64");
     } else if containers::enter() {
-        assert_compatible_since_version_3("containers");
+        assert_compatible("containers");
     }
 }
 
 #[test]
 fn released_package_instances_render_alike_and_upgrade_through_a_released_context() {
     if containers::enter() {
-        assert_compatible_since_version_3("packages");
+        assert_compatible("packages");
+    }
+}
+
+#[test]
+fn a_released_log_queue_is_delivered() {
+    if containers::enter() {
+        assert_compatible("logs");
+    }
+}
+
+#[test]
+fn a_released_volume_backup_restores() {
+    if containers::enter() {
+        assert_compatible("volumes");
+    }
+}
+
+#[test]
+fn a_released_control_plane_backup_restores_with_its_secrets() {
+    if containers::enter() {
+        assert_compatible("control_plane");
     }
 }

@@ -36,7 +36,7 @@ fn one() -> u32 {
     1
 }
 
-impl Spec for ObservedHost {
+impl Spec for Witness {
     const COUNT: Option<&str> = Some("witnesses");
 
     fn tend(&self, work: &mut Work<'_, '_>) -> Result<(), String> {
@@ -60,6 +60,6 @@ fn seen(turn: &mut Turn<'_>, _: &Call) -> Result<Value, String> {
 
 kelson_sdk::export_framework!(
     Witnesses = Framework::new("witness", "1.0.0")
-        .kind::<ObservedHost>()
+        .kind::<Witness>()
         .verb("seen", seen)
 );

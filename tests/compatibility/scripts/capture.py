@@ -11,9 +11,11 @@ import subprocess
 import sys
 import tempfile
 from pathlib import Path
+from types import ModuleType
 from typing import Any
 
 import capture_node
+import storage
 from observe import SCENARIOS, observe
 from sandbox import CAPTURED_AT, ROOT, Sandbox, files_with_paths, wait_for
 
@@ -161,13 +163,14 @@ def capture_data(binary: Path, witness: Path, work: Path, output: Path) -> None:
     archive(work, KEPT, output / "data.tar.xz")
 
 
-def capture_containers(binary: Path, work: Path, output: Path) -> None:
+def capture_running(sample: ModuleType, binary: Path, work: Path, output: Path) -> None:
+    """Archives the cluster of a sample as a power failure leaves it."""
     work.mkdir()
     (work / "cache").symlink_to(work.parent / "cache")
     with Sandbox(binary, work, CAPTURED_AT) as box:
-        capture_node.populate(box)
+        sample.populate(box)
         cut_power(box)
-    archive(work, capture_node.KEPT, output / "node.tar.xz")
+    archive(work, sample.KEPT, output / f"{work.name}.tar.xz")
 
 
 def capture_java(binary: Path, work: Path, output: Path) -> None:
@@ -201,7 +204,8 @@ def main(binary: Path, checkout: Path, output: Path, witness: Path | None = None
         if ctypes.CDLL(None).unshare(CLONE_NEWNET | CLONE_NEWNS) != 0:
             sys.exit("cannot create namespaces: run this as root")
         subprocess.run(["mount", "--make-rprivate", "/"], check=True)
-        capture_containers(binary, work / "node", output)
+        capture_running(capture_node, binary, work / "node", output)
+        capture_running(storage, binary, work / "storage", output)
         for name in SCENARIOS:
             capture_scenario(name, binary, checkout, output, work / "cache")
 

@@ -19,8 +19,9 @@ from node import containers, packages
 from reports import api, mask, state
 from sandbox import OPENED_AT, ROOT, Sandbox, agent_lock, files_with_paths, wait_for
 from sdk_names import declarations
+from storage import control_plane, logs, volumes
 
-KINDS = "AgentPool Cluster CronJob Daemon Environment Framework Job Namespace Overlay Policy Route Service Source Stateful"
+KINDS = "AgentPool BackupStore Cluster CronJob Daemon Environment Framework Job Namespace Overlay Policy Route Service Source Stateful Volume"
 
 
 def manifests(box: Sandbox) -> Any:
@@ -152,6 +153,7 @@ ARCHIVES: dict[str, list[Callable[[Sandbox], Any]]] = {
     "data": [commands, manifests, encoding, component, log, snapshot, backup, api, openapi, resume],
     "java": [java],
     "node": [containers, packages],
+    "storage": [logs, volumes, control_plane],
 }
 OF_BINARY = {it.__name__: (archive, it) for archive, group in ARCHIVES.items() for it in group}
 SCENARIOS = [*OF_SOURCES, *OF_BINARY]

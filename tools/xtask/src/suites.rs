@@ -10,7 +10,7 @@ use crate::{dev_tools, shell};
 
 /// The commit of a release, and the variable that names its binary.
 type Release = (&'static str, &'static str);
-const LATEST: Release = ("b8c32a8f", "KELSON_RELEASED_BINARY");
+const LATEST: Release = ("0b69562f", "KELSON_RELEASED_BINARY");
 const VERSION_2: Release = ("24fd0100", "KELSON_V2_BINARY");
 
 /// A named group of slow tests.
@@ -125,7 +125,7 @@ pub(crate) const SUITES: &[Suite] = &[
     },
     Suite {
         name: "release",
-        about: "upgrades clusters from builds of the last two releases",
+        about: "upgrades clusters from builds of the last release and of cluster version 2",
         tests: &["slow_upgrade_from_release"],
         prepare: |root, runner| provide(&[LATEST, VERSION_2], root, runner),
     },
