@@ -118,6 +118,10 @@ impl Guard {
             .transpose()
     }
 
+    pub(crate) fn asks_for_password(&self) -> bool {
+        self.basic_auth.is_some()
+    }
+
     pub(crate) fn authenticates(&self) -> bool {
         self.basic_auth.is_some() || self.forward_auth.is_some()
     }

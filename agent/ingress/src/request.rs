@@ -130,7 +130,10 @@ async fn route(
             .iter()
             .try_for_each(|it| it.check_source(origin.source))
             .inspect_err(|_| exchange.observation.intend(&matched.rule.balancer))?;
-        if matched.requires_tls && !origin.is_https && enforces_https(&table, &name, client) {
+        if !origin.is_https
+            && (matched.has_credentials
+                || matched.requires_tls && enforces_https(&table, &name, client))
+        {
             return redirect_to_https(&origin.authority, request.uri(), client);
         }
         matched

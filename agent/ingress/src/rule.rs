@@ -30,6 +30,8 @@ pub(crate) struct Rule {
     normal_path: NormalPath,
     headers: Vec<(HeaderName, HeaderValue)>,
     pub(crate) requires_tls: bool,
+    /// Whether its Route has `tls`, even with `allowHttp`.
+    pub(crate) has_tls: bool,
     pub(crate) guard: Option<Arc<Guard>>,
     /// What authentication sets anywhere in the Route. A backend trusts it on open paths too.
     pub(crate) identity_headers: Arc<[HeaderName]>,
@@ -65,6 +67,7 @@ impl Route {
                 normal_path: NormalPath::new(&rule.path).unwrap_or_default(),
                 headers: fields(&rule.headers).collect(),
                 requires_tls: spec.tls.as_ref().is_some_and(|it| !it.allow_http),
+                has_tls: spec.tls.is_some(),
                 guard: own.map(Arc::new).or_else(|| shared.clone()),
                 identity_headers: Arc::clone(&identity_headers),
                 request_headers: HeaderChanges::new(rule.request_headers.as_ref()),

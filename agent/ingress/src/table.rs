@@ -42,6 +42,8 @@ pub(crate) struct Matched {
     /// The rule's own, and those of preceding rules that match another spelling of the request.
     pub(crate) guards: Vec<Arc<Guard>>,
     pub(crate) requires_tls: bool,
+    /// Whether a Route with `tls` authenticates it, which never happens over plain HTTP.
+    pub(crate) has_credentials: bool,
 }
 
 impl Table {
@@ -100,7 +102,7 @@ impl Host {
             true => NormalPath::all(request.uri().path())?,
             false => Vec::new(),
         };
-        let (mut guards, mut requires_tls) = (Vec::new(), false);
+        let (mut guards, mut requires_tls, mut has_credentials) = (Vec::new(), false, false);
         for rule in &self.rules {
             let is_match = rule.matches(request);
             if let Some(guard) = &rule.guard
@@ -109,11 +111,14 @@ impl Host {
             {
                 guards.push(Arc::clone(guard));
                 requires_tls |= rule.requires_tls;
+                has_credentials |= rule.has_tls && guard.asks_for_password()
+                    || rule.requires_tls && guard.authenticates();
             }
             if is_match {
                 return Ok(Matched {
                     rule: Arc::clone(rule),
                     guards,
+                    has_credentials,
                     requires_tls: requires_tls || rule.requires_tls,
                 });
             }

@@ -3,6 +3,7 @@
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use kelson_model::discovery::Change;
+use kelson_model::route::TlsUpdate;
 use kelson_model::route_access::PasswordUpdate;
 use kelson_trust::Htpasswd;
 use serde_json::{Value, json};
@@ -249,5 +250,29 @@ async fn the_body_limit_covers_declared_and_chunked_bodies() {
         ] {
             assert_has(&proxy.request("PUT /", "a.test", &rest).await, expected);
         }
+    }
+}
+
+#[tokio::test]
+async fn a_route_with_tls_asks_for_no_password_over_http() {
+    for allows_http in [false, true] {
+        let rules = with_rules(json!({
+            "tls": {"secretRef": "missing", "allowHttp": allows_http},
+            "rules": [
+                {"path": "/"},
+                {"path": "/staff", "access": {"basicAuth": {"secretRef": "staff"}}},
+            ],
+        }));
+        let proxy = Proxy::start([service("web", &[echo("web").await]), rules], |_| {});
+        // As on a live Route that has gained `tls`, and has no certificate yet.
+        proxy
+            .ingress
+            .apply(&Change::Tls(TlsUpdate::Secured([].into())));
+        proxy
+            .check(&[
+                ("GET /", "", "200 OK"),
+                ("GET /staff", "", "location: https://a.test/staff"),
+            ])
+            .await;
     }
 }
