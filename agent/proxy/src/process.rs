@@ -115,7 +115,8 @@ impl Proxy {
             runtime.block_on(ingress_health::update(&node, &ingress, cold_start));
             monitors.spawn(ingress_health::run(Arc::clone(&node), ingress, cold_start));
         }
-        monitors.spawn(crate::roles::follow_roles(node.catalog.clone()));
+        let tls = kelson_trust::AgentTls::new(data_dir);
+        monitors.spawn(crate::roles::follow_roles(node.catalog.clone(), tls));
         let (blocked, is_blocked) = watch::channel(false);
         let prober = Prober::new(node.catalog.clone(), address);
         monitors.spawn(prober.run(node.peers.subscribe(), is_blocked, node.findings.clone()));

@@ -1,7 +1,8 @@
 //! Streams the results of role checks from agents into the catalog, without the kernel.
 //!
 //! *Guarantees*: there is one connection to each node that has an endpoint with a role check. A
-//! node's claims count only for the tasks that the kernel has placed there.
+//! node's claims count only for the tasks that the kernel has placed there, and only if they come
+//! with the certificate of its agent.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -13,6 +14,7 @@ use kelson_agent_network::{Netns, Origin};
 use kelson_backoff::Backoff;
 use kelson_model::discovery::ScopedName;
 use kelson_model::roles::{Claims, HEARTBEAT};
+use kelson_trust::AgentTls;
 use tokio::io::{AsyncBufReadExt as _, AsyncReadExt as _, BufReader};
 use tokio::net::TcpSocket;
 use tokio::sync::mpsc;
@@ -35,16 +37,18 @@ struct Source {
 
 struct RoleTracker {
     catalog: Catalog,
+    tls: AgentTls,
     sources: BTreeMap<SocketAddr, Source>,
     services: BTreeMap<ScopedName, (BTreeSet<SocketAddr>, KnownClaims)>,
     updates: Updates,
 }
 
 /// Keeps the elected subsets of a catalog up to date, until it is dropped.
-pub async fn follow_roles(catalog: Catalog) {
+pub async fn follow_roles(catalog: Catalog, tls: AgentTls) {
     let (mut changes, (updates, mut received)) = (catalog.watch(), mpsc::channel(64));
     let mut tracker = RoleTracker {
         catalog,
+        tls,
         sources: BTreeMap::new(),
         services: BTreeMap::new(),
         updates,
@@ -84,7 +88,10 @@ impl RoleTracker {
             let source = self.sources.entry(address).or_default();
             source.services.insert(name.clone());
             if source.stream.is_empty() {
-                source.stream.spawn(follow(address, self.updates.clone()));
+                let (catalog, tls) = (self.catalog.clone(), self.tls.clone());
+                source
+                    .stream
+                    .spawn(follow(address, catalog, tls, self.updates.clone()));
             }
             let lowest = endpoint.ports.iter().map(|it| it.host_port).min();
             let live = source
@@ -118,14 +125,14 @@ impl RoleTracker {
     }
 }
 
-async fn follow(address: SocketAddr, updates: Updates) {
+async fn follow(address: SocketAddr, catalog: Catalog, tls: AgentTls, updates: Updates) {
     let (mut backoff, mut has_warned) = (
         Backoff::with_jitter(Duration::from_millis(100), HEARTBEAT),
         false,
     );
     loop {
         let mut has_received = false;
-        let Err(error) = read(address, &updates, &mut has_received).await;
+        let Err(error) = read(address, &catalog, &tls, &updates, &mut has_received).await;
         if has_received {
             backoff.reset();
             drop(updates.send((address, Claims::new())).await);
@@ -139,12 +146,20 @@ async fn follow(address: SocketAddr, updates: Updates) {
 
 async fn read(
     address: SocketAddr,
+    catalog: &Catalog,
+    tls: &AgentTls,
     updates: &Updates,
     has_received: &mut bool,
 ) -> io::Result<std::convert::Infallible> {
     let socket =
         TcpSocket::from_std_stream(Origin::Probe.socket(&Netns::default(), address)?.into());
-    let mut stream = BufReader::new(timeout(SILENCE, socket.connect(address)).await??);
+    let stream = timeout(SILENCE, socket.connect(address)).await??;
+    let is_expected = |agent: &str| {
+        let network = catalog.network();
+        let mut nodes = network.nodes();
+        nodes.any(|it| it.address == address.ip() && it.agent.to_string() == agent)
+    };
+    let mut stream = BufReader::new(timeout(SILENCE, tls.connect(stream, is_expected)).await??);
     loop {
         let mut line = Vec::new();
         timeout(

@@ -1,4 +1,5 @@
-//! Streams the results of role checks to proxies, as JSON lines. It reads nothing from them.
+//! Streams the results of role checks to proxies, as JSON lines over mutual TLS. It reads nothing
+//! from them after the handshake.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -7,6 +8,7 @@ use std::time::Duration;
 
 use kelson_backoff::Backoff;
 use kelson_model::roles::{Claims, HEARTBEAT};
+use kelson_trust::AgentTls;
 use rustix::net::sockopt::set_tcp_user_timeout;
 use rustix::process::{Resource, getrlimit};
 use tokio::io::AsyncWriteExt as _;
@@ -19,17 +21,19 @@ use tokio::time::{sleep, timeout};
 const MAX_PER_CLIENT: usize = 32;
 /// When a connection whose data is not acknowledged is closed.
 const DEAD_AFTER_MS: u32 = 10_000;
+const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Serves until it is dropped. `is_taken` tells whether another process holds the port.
 pub(crate) async fn serve_claims(
     host: String,
     port: u16,
+    tls: AgentTls,
     claims: watch::Receiver<Claims>,
     is_taken: watch::Sender<bool>,
 ) {
     let mut backoff = Backoff::new(Duration::from_millis(200), Duration::from_secs(60));
     loop {
-        let Err(error) = listen(&host, port, &claims, &is_taken).await;
+        let Err(error) = listen(&host, port, &tls, &claims, &is_taken).await;
         if error.kind() == io::ErrorKind::AddrInUse {
             is_taken.send_if_modified(|it| !std::mem::replace(it, true));
         }
@@ -41,6 +45,7 @@ pub(crate) async fn serve_claims(
 async fn listen(
     host: &str,
     port: u16,
+    tls: &AgentTls,
     claims: &watch::Receiver<Claims>,
     is_taken: &watch::Sender<bool>,
 ) -> io::Result<std::convert::Infallible> {
@@ -63,7 +68,7 @@ async fn listen(
                 clients.insert(closed, count - 1);
             }
         }
-        let (client, claims) = (client.ip(), claims.clone());
+        let (client, tls, claims) = (client.ip(), tls.clone(), claims.clone());
         if limit.is_some_and(|it| streams.len() >= it)
             || clients.get(&client) == Some(&MAX_PER_CLIENT)
         {
@@ -72,7 +77,7 @@ async fn listen(
         }
         *clients.entry(client).or_default() += 1;
         streams.spawn(async move {
-            let Err(error) = send(stream, claims).await;
+            let Err(error) = send(stream, &tls, claims).await;
             tracing::trace!(%client, %error, "a stream of role checks closed");
             client
         });
@@ -80,11 +85,13 @@ async fn listen(
 }
 
 async fn send(
-    mut stream: TcpStream,
+    stream: TcpStream,
+    tls: &AgentTls,
     mut claims: watch::Receiver<Claims>,
 ) -> io::Result<std::convert::Infallible> {
     stream.set_nodelay(true)?;
     set_tcp_user_timeout(&stream, DEAD_AFTER_MS)?;
+    let mut stream = timeout(HANDSHAKE_TIMEOUT, tls.accept(stream)).await??;
     claims.mark_changed();
     loop {
         let mut line = Vec::new();
@@ -94,5 +101,6 @@ async fn send(
         }
         line.push(b'\n');
         stream.write_all(&line).await?;
+        stream.flush().await?;
     }
 }

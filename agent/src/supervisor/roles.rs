@@ -18,7 +18,7 @@ use crate::health::{RoleResult, check_role, serve_claims};
 #[derive(Default)]
 pub(super) struct Roles {
     port: u16,
-    /// Whether another process holds that port, and could forge claims.
+    /// Whether another process holds that port, so that proxies must follow the kernel.
     is_port_taken: watch::Sender<bool>,
     tasks: BTreeMap<TaskId, CheckedTask>,
     claims: watch::Sender<Claims>,
@@ -88,6 +88,7 @@ impl Supervisor {
             roles.server.spawn(serve_claims(
                 self.host.clone(),
                 roles.port,
+                kelson_trust::AgentTls::new(self.launcher.layout.root()),
                 roles.claims.subscribe(),
                 roles.is_port_taken.clone(),
             ));

@@ -10,6 +10,7 @@
 mod acceptor;
 mod acme;
 mod addresses;
+mod agent_tls;
 mod backend_tls;
 mod binary_signing;
 mod bundle;
@@ -44,6 +45,7 @@ mod workload_ca;
 pub use acceptor::PortAcceptor;
 pub use acme::{AcmeAccount, AcmeError};
 pub use addresses::{Address, Addresses, ParseAddressError};
+pub use agent_tls::{AgentStream, AgentTls};
 pub use backend_tls::BackendConnector;
 pub use binary_signing::PinnedSigner;
 pub use bundle::CaBundle;

@@ -208,6 +208,7 @@ pub(crate) const CRATES: &[CrateRule] = &[
         "kelson-agent-proxy",
         &[
             "kelson-model",
+            "kelson-trust",
             "kelson-agent-catalog",
             "kelson-agent-dns",
             "kelson-agent-ingress",
