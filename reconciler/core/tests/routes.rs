@@ -6,7 +6,8 @@ use kelson_model::declared::Tenancy;
 use kelson_model::framework::{Description, KindDescription};
 use kelson_model::spec::Spec;
 use kelson_reconciler_core::manifest::{
-    Kinds, LiveRoutes, LoadedCommit, ParseCache, check_routes, commit_warnings, missing_backends,
+    Kinds, LiveRoutes, LoadedCommit, ParseCache, check_pools, check_routes, commit_warnings,
+    missing_backends,
 };
 use serde_json::json;
 
@@ -185,5 +186,19 @@ fn missing_backends_and_shadowed_rules_are_reported() {
             found[0].message.ends_with("this change removes"),
             "{found:?}"
         );
+    }
+}
+
+#[test]
+fn a_pool_that_selects_ingress_nodes_must_list_their_ids() {
+    for (spec, is_valid) in [
+        ("select: {role: edge}, ingress: {}", false),
+        ("select: {role: edge}, ingress: {agents: [agt_1]}", true),
+        ("select: {role: edge}", true),
+        ("ingress: {}", true),
+    ] {
+        let mut loaded = load(&[manifest("AgentPool", "default", spec)]);
+        check_pools(&mut loaded);
+        assert_eq!(loaded.faults.is_empty(), is_valid, "{spec}");
     }
 }

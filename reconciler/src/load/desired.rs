@@ -15,9 +15,9 @@ use kelson_model::task_security::TaskSecurity;
 use kelson_reconciler_core::manifest::{
     Checker, FileCache, FileOutcome, Kinds, Layout, LiveRoutes, LoadedCommit, ManifestFile,
     OverlaySelector, Policies, UnreadableFile, check_backups, check_clusters, check_declarations,
-    check_frameworks, check_namespaces, check_permissions, check_priorities, check_release,
-    check_routes, check_security, check_volumes, decode_lossy, diagnostic_at, resolve,
-    sort_and_truncate,
+    check_frameworks, check_namespaces, check_permissions, check_pools, check_priorities,
+    check_release, check_routes, check_security, check_volumes, decode_lossy, diagnostic_at,
+    resolve, sort_and_truncate,
 };
 
 use super::bases::Bases;
@@ -322,6 +322,7 @@ impl Loader {
         let loaded = check_declarations(check_priorities(loaded, kinds));
         let mut loaded = check_release(loaded);
         check_clusters(&mut loaded);
+        check_pools(&mut loaded);
         check_permissions(&mut loaded, &self.tenancy);
         self.validation.validate(&mut loaded, kinds, source);
         let warnings = self.policies.enforce(&mut loaded);

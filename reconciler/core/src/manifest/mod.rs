@@ -18,6 +18,7 @@ mod scale;
 mod schema;
 mod yaml;
 
+pub use builtin::agent_pool::check_pools;
 pub use builtin::backup::check_backups;
 pub use builtin::cluster::check_clusters;
 pub use builtin::framework::{FRAMEWORK, check_frameworks, framework_schema};

@@ -1,6 +1,26 @@
-//! The schema of the `AgentPool` kind.
+//! The schema and the checks of the `AgentPool` kind.
 
+use kelson_model::code::Code;
+use kelson_model::pool::{AGENT_POOL, PoolSpec};
 use serde_json::{Value, json};
+
+use crate::manifest::loading::commit::{LoadedCommit, diagnostic_at};
+
+/// Rejects a pool that would hand out TLS keys by attributes, which any agent can claim.
+pub fn check_pools(loaded: &mut LoadedCommit) {
+    let pools = loaded
+        .objects
+        .iter()
+        .filter(|it| it.desired.key.kind == AGENT_POOL);
+    let faults = Vec::from_iter(pools.filter_map(|object| {
+        let pool: PoolSpec = serde_json::from_str(object.desired.spec.text()).ok()?;
+        let is_unverified = pool.ingress?.agents.is_none() && !pool.select.is_empty();
+        let message = "spec.ingress.agents is missing: any agent could claim the attributes in spec.select, and receive all TLS keys";
+        let hint = "list the ingress nodes' IDs from `kelson agents`, such as `agents: [agt_1, agt_2]`";
+        is_unverified.then(|| diagnostic_at(object, "/spec/ingress", Code::MissingField, message.to_owned(), hint.to_owned()))
+    }));
+    loaded.reject(faults);
+}
 
 /// The JSON Schema of an AgentPool.
 pub(crate) fn pool_schema() -> Value {
@@ -33,7 +53,7 @@ fn ingress_schema() -> Value {
         "type": "object", "additionalProperties": false,
         "properties": {
             "agents": {
-                "description": "Restricts this to these agent IDs, which an agent cannot choose. Default: all selected agents.",
+                "description": "Restricts this to these agent IDs, which an agent cannot choose. Required with `select`. Default: every agent.",
                 "type": "array", "maxItems": 1000,
                 "items": {"type": "string", "pattern": "^agt_[1-9][0-9]{0,17}$"},
             },
