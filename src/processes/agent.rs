@@ -84,7 +84,8 @@ struct Run {
     kernel: Option<String>,
     #[command(flatten)]
     settings: Settings,
-    /// Sandbox of processes that do not set `run.sandbox` [default: none]
+    /// Sandbox of processes that do not set `run.sandbox` [default: isolated once the agent has
+    /// joined a cluster, otherwise none]
     #[arg(
         long,
         env = "KELSON_DEFAULT_SANDBOX",
@@ -233,7 +234,11 @@ async fn serve(running: &RunningBinary, arguments: Run) -> Result<Option<Replace
     let settings = arguments.settings()?;
     let mut config = AgentConfig::new(arguments.data_dir.clone(), kernel);
     settings.clone().apply(&mut config)?;
-    config.isolates_by_default = arguments.default_sandbox.as_deref() == Some("isolated");
+    config.isolates_by_default = match arguments.default_sandbox.as_deref() {
+        Some(level) => level == "isolated",
+        // Only an agent that has joined a cluster has a certificate to renew.
+        None => renewal.is_some(),
+    };
     let task_user = arguments
         .task_user
         .clone()

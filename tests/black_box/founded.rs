@@ -241,6 +241,52 @@ fn an_agent_joins_by_a_token_once_and_needs_its_data_directory_only_from_then_on
     assert_eq!(list["items"][0]["joined"][0], id.as_str(), "{list}");
 }
 
+#[test]
+fn a_joined_agent_isolates_processes_unless_they_opt_out() {
+    if !kelson_testkit::containers::enter() {
+        return;
+    }
+    let (folder, repo) = (tempfile::tempdir().unwrap(), TestRepo::init().unwrap());
+    let cli = Cli::new(PROGRAM, None, folder.path());
+    let data_dir = found(&cli, folder.path());
+    let credentials = data_dir.join("admin.credentials");
+    for (name, test, more) in [
+        ("confined", "'!', -e", ""),
+        ("free", "-e", ", sandbox: none"),
+    ] {
+        let spec = format!(
+            "{{retries: 0, run: {{command: test, args: [{test}, {credentials:?}]{more}}}}}"
+        );
+        let job =
+            format!("apiVersion: kelson/v1\nkind: Job\nmetadata: {{name: {name}}}\nspec: {spec}\n");
+        repo.commit_file(&format!("{name}.yaml"), job, name)
+            .unwrap();
+    }
+    let member = Member::run_with(&cli, &data_dir, &["--repo", repo.path().to_str().unwrap()]);
+    let admin = [
+        "--addr",
+        &member.address,
+        "--credentials",
+        credentials.to_str().unwrap(),
+    ];
+    let run = |words: &[&str]| cli.ok(&[&admin[..], words].concat()).unwrap();
+    let token = run(&["token", "create", "--role", "agent"]);
+    let join = [
+        "agent",
+        "join",
+        &member.address,
+        "--token",
+        token.trim_end(),
+    ];
+    let _agent = start(
+        &cli,
+        &[&join[..], &["--data-dir", "agent", "--stop-tasks"]].concat(),
+    );
+    for name in ["Job/confined", "Job/free"] {
+        run(&["wait", name, "--timeout", "2m"]);
+    }
+}
+
 /// Alice shows what a command of hers prints, and has what was granted to her name there.
 fn a_person_of_a_provider_logs_in_by_a_command(cli: &Cli, admin: &[&str], address: &str) {
     let access = |words: &[&str]| {

@@ -4,10 +4,11 @@
 use crate::support::plans::plan_in;
 use crate::support::{accepted_all, load_with};
 use kelson_model::code::Code;
+use kelson_model::declared::Tenancy;
 use kelson_model::framework::{Description, KindDescription};
 use kelson_model::source::Fault;
 use kelson_reconciler_core::manifest::{
-    Kinds, ParseCache, check_backups, check_volumes, commit_warnings,
+    Kinds, ParseCache, check_backups, check_host_access, check_volumes, commit_warnings,
 };
 use kelson_reconciler_core::plan::orphaned_volumes;
 use serde_json::json;
@@ -240,5 +241,34 @@ fn invalid_backup_settings_are_rejected_and_a_missing_store_is_warned_of() {
             &format!("{fields}, password: {{secretRef: key}}"),
         );
         assert!(found.contains(message), "{fields}: {found}");
+    }
+}
+
+#[test]
+fn a_tenants_task_reaches_the_files_of_its_node_only_with_a_grant() {
+    let kinds = kinds();
+    let mount = "mounts: [{hostPath: /srv, path: /srv}]";
+    for (task, needs_grant) in [
+        ("run: {command: a, sandbox: none}".to_owned(), true),
+        (format!("run: {{image: a, {mount}}}"), true),
+        ("run: {command: a, sandbox: isolated}".to_owned(), false),
+    ] {
+        for (may, is_granted) in [
+            (json!({"namespaces": ["default"]}), false),
+            (json!({"namespaces": ["default"], "hostAccess": true}), true),
+            (json!({}), true),
+        ] {
+            let declaration = json!({"may": may}).into();
+            let tenancy = Tenancy::resolve("Source/shop", |_| Some((&declaration, None))).unwrap();
+            let text = format!(
+                "apiVersion: kelson/v1\nkind: Store\nmetadata: {{name: a}}\nspec: {{parts: [{{{task}}}]}}\n"
+            );
+            let commit = [("a.yaml", text.as_bytes())];
+            let mut loaded = load_with(&commit, &kinds, &mut ParseCache::default());
+            check_host_access(&mut loaded, &kinds, &tenancy);
+            let codes = Vec::from_iter(loaded.faults.iter().map(|it| it.code));
+            let expected = (needs_grant && !is_granted).then_some(Code::BeyondRights);
+            assert_eq!(codes, Vec::from_iter(expected), "{task} {may}");
+        }
     }
 }

@@ -15,9 +15,9 @@ use kelson_model::task_security::TaskSecurity;
 use kelson_reconciler_core::manifest::{
     Checker, FileCache, FileOutcome, Kinds, Layout, LiveRoutes, LoadedCommit, ManifestFile,
     OverlaySelector, Policies, UnreadableFile, check_backups, check_clusters, check_declarations,
-    check_frameworks, check_namespaces, check_permissions, check_pools, check_priorities,
-    check_release, check_routes, check_security, check_volumes, decode_lossy, diagnostic_at,
-    resolve, sort_and_truncate,
+    check_frameworks, check_host_access, check_namespaces, check_permissions, check_pools,
+    check_priorities, check_release, check_routes, check_security, check_volumes, decode_lossy,
+    diagnostic_at, resolve, sort_and_truncate,
 };
 
 use super::bases::Bases;
@@ -328,6 +328,7 @@ impl Loader {
         let warnings = self.policies.enforce(&mut loaded);
         check_volumes(&mut loaded, kinds);
         check_backups(&mut loaded, kinds, &self.tenancy);
+        check_host_access(&mut loaded, kinds, &self.tenancy);
         check_routes(&mut loaded, kinds, &self.tenancy, &self.routes);
         let global_inputs = GlobalInputs {
             tenancy: self.tenancy.clone(),

@@ -595,6 +595,8 @@ fn start(part: &mut Part, program: &Path, folder: &Path, args: &[&str]) -> Resul
         .args(&part.args)
         .env("PATH", programs::path()?)
         .env("HOME", folder)
+        // The tests' programs and files are in directories that a sandbox hides.
+        .env("KELSON_DEFAULT_SANDBOX", "none")
         // By this name every process that comes of it can be found and ended.
         .env("KELSON_TESTKIT", folder)
         .current_dir(folder)

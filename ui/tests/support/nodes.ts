@@ -80,6 +80,7 @@ export class Nodes {
     this.spawn(name, [
       ...["agent", ...(await this.joinArguments("agent")), "--name", name, "--stop-tasks"],
       ...["--data-dir", join(this.cluster.directory, name), "--container-runtime", "none"],
+      ...["--default-sandbox", "none"],
       ...flags,
     ]);
     await eventually(async () => expect(await this.cluster.kelson("agents")).toContain(name));

@@ -5,6 +5,7 @@
 //! after its object: `Source/shop`, `Environment/shop/prod`.
 
 mod backup_grants;
+mod host_grants;
 mod route_grants;
 mod selection;
 
@@ -320,6 +321,9 @@ pub struct Scope {
     /// The allowed prefixes of the locations of its BackupStores; `*` for any.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub backup_urls: Vec<String>,
+    /// Whether its tasks may use `hostPath` and `sandbox: none`.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub host_access: bool,
 }
 
 /// A source's permissions, with defaults resolved.
@@ -333,6 +337,7 @@ pub struct SourcePermissions {
     tcp_ports: Vec<u16>,
     auth_urls: Vec<String>,
     backup_urls: Vec<String>,
+    host_access: bool,
 }
 
 const ORDINARY: &str = "*";
@@ -350,6 +355,7 @@ impl SourcePermissions {
                 tcp_ports: Vec::new(),
                 auth_urls: Vec::new(),
                 backup_urls: Vec::new(),
+                host_access: false,
             };
         };
         let is_top = key.namespace == Namespace::default_namespace();
@@ -369,6 +375,7 @@ impl SourcePermissions {
             tcp_ports: may.tcp_ports,
             auth_urls: may.auth_urls,
             backup_urls: may.backup_urls,
+            host_access: may.host_access,
         }
     }
 

@@ -141,7 +141,7 @@ impl TaskSecurity {
 }
 
 /// Each program of a template, with its JSON pointer.
-pub(super) fn programs(template: &TaskTemplate) -> impl Iterator<Item = (String, &Run)> {
+pub(crate) fn programs(template: &TaskTemplate) -> impl Iterator<Item = (String, &Run)> {
     let steps = template.init.iter().enumerate();
     let steps = steps.map(|(index, step)| (format!("/init/{index}/run"), &step.run));
     std::iter::once(("/run".to_owned(), &template.run)).chain(steps)

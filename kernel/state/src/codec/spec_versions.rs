@@ -8,7 +8,7 @@ use kelson_model::backup_spec::BACKUPS_SINCE;
 use kelson_model::capability::Capability;
 use kelson_model::cluster::CLUSTER;
 use kelson_model::code::Code;
-use kelson_model::declared::declares_source;
+use kelson_model::declared::{Tenancy, declares_source};
 use kelson_model::grants::GRANTS_SINCE;
 use kelson_model::limits::LIMITS_SINCE;
 use kelson_model::namespace::NAMESPACE;
@@ -78,6 +78,10 @@ fn check(state: &State, key: &ObjectKey, spec: &Value) -> Result<(), Refusal> {
             if spec.pointer(field).is_some() {
                 require(state, EXTENDED_SINCE, &format!("'{field}' of {key}"))?;
             }
+        }
+        if spec.pointer("/may/hostAccess").is_some() {
+            let field = format!("'/may/hostAccess' of {key}");
+            require(state, Tenancy::HOST_ACCESS_SINCE, &field)?;
         }
     }
     if spec.get("autoscale").is_some() && state.autoscaled_count(key).is_some() {

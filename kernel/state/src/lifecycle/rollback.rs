@@ -135,6 +135,7 @@ pub(crate) fn checked_target<'a>(
     }
     for (place, template) in target.templates.iter().enumerate() {
         state.check_priority(object, place, template.priority)?;
+        state.check_host_access(object, place, template)?;
     }
     state.check_blobs(key, &spec)?;
     Ok(target)

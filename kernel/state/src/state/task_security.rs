@@ -4,6 +4,7 @@
 //! *Caveats*: a task that was launched before the rule keeps running.
 
 use kelson_model::code::Code;
+use kelson_model::declared::Tenancy;
 use kelson_model::grants::missing_grants;
 use kelson_model::limits::MaxLimits;
 use kelson_model::object::Namespace;
@@ -123,6 +124,31 @@ impl State {
         let mut all = self.violations(namespace, edited).into_iter();
         match all.find(|it| !known.contains(it)) {
             Some(new) => Err(refusal(Code::SecurityViolation, new.to_string(), new.fix)),
+            None => self.check_host_access(object, place, edited),
+        }
+    }
+
+    /// Rejects a manual change that gives the template at `place` more access to its node, unless
+    /// the object's source has the grant.
+    ///
+    /// # Errors
+    /// Names the source.
+    pub(crate) fn check_host_access(
+        &self,
+        object: &Object,
+        place: usize,
+        changed: &TaskTemplate,
+    ) -> Result<(), Refusal> {
+        let tenancy = object.source.as_deref().and_then(|it| self.tenancy(it));
+        let Some(tenancy) = tenancy.filter(|_| self.cluster_version >= Tenancy::HOST_ACCESS_SINCE)
+        else {
+            return Ok(());
+        };
+        let before = object.history.last().and_then(|it| it.templates.get(place));
+        let known = before.map_or_else(Vec::new, |it| tenancy.host_access_denials(it));
+        let mut all = tenancy.host_access_denials(changed).into_iter();
+        match all.find(|it| !known.contains(it)) {
+            Some((_, why)) => Err(refusal(Code::BeyondRights, why, Tenancy::HOST_ACCESS_HINT)),
             None => Ok(()),
         }
     }

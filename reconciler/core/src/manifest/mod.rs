@@ -33,7 +33,7 @@ pub use builtin::signatures::{PublicKey, SignedCommit, check_verify};
 pub use builtin::source::{
     check_declarations, check_permissions, declaration_errors, fetch_denial,
 };
-pub use builtin::task_security::{check_security, security_rules};
+pub use builtin::task_security::{check_host_access, check_security, security_rules};
 pub use builtin::version_range::VersionRange;
 pub use builtin::volume::{check_volumes, missing_volumes};
 pub use diagnostics::error::{MAX_DIAGNOSTICS, sort_and_truncate};

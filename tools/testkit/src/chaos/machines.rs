@@ -255,6 +255,8 @@ impl Machines {
         command
             .env("PATH", std::env::join_paths(path)?)
             .env("HOME", &unit.folder)
+            // The tests' programs and files are in directories that a sandbox hides.
+            .env("KELSON_DEFAULT_SANDBOX", "none")
             .env("KELSON_FAULTS", unit.folder.join("faults"))
             // By this name everything that comes of it is found and ended.
             .env("KELSON_TESTKIT", &self.folder)

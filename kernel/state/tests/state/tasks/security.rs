@@ -14,6 +14,7 @@ use kelson_state::endpoints::endpoints_of;
 use kelson_state::version::CLUSTER_VERSION;
 use serde_json::{Value, json};
 
+use crate::support::sources::{SHOP, accept, declaring};
 use crate::support::world::{
     World, desired, install, launch, machine, ns, service, service_in, spec, status,
     through_snapshot,
@@ -373,6 +374,31 @@ fn a_rotated_pull_secret_reaches_agents_and_changes_nothing_for_schedulers() {
                 [seen(&world) == before, given == *digest],
                 [version == 4; 2]
             );
+        }
+    }
+}
+
+#[test]
+fn an_edit_gives_a_tenants_task_access_to_its_node_only_with_a_grant() {
+    let web = service_in("shop", "web");
+    for is_granted in [false, true] {
+        let (mut world, _) = world(5);
+        let may = json!({"may": {"namespaces": ["shop"], "hostAccess": is_granted}});
+        world.commit(vec![declaring("Source", "shop", may)], Vec::new());
+        let run = json!({"command": "a", "sandbox": "isolated", "mounts": []});
+        accept(&mut world, SHOP, vec![desired(&web, json!({"run": run}))]);
+        for edit in [
+            set(
+                &web,
+                "/spec/run/mounts",
+                json!([{"hostPath": "/", "path": "a"}]),
+            ),
+            set(&web, "/spec/run/sandbox", json!("none")),
+        ] {
+            match is_granted {
+                true => world.done(edit),
+                false => assert_eq!(world.refused(edit).code, Code::BeyondRights),
+            }
         }
     }
 }

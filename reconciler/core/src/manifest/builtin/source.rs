@@ -138,6 +138,10 @@ fn schema(title: &str, description: &str, required: &str, mut own: Value) -> Val
                     "type": "array", "minItems": 1, "maxItems": 64,
                     "items": {"type": "string", "minLength": 1, "maxLength": 1024},
                 },
+                "hostAccess": {
+                    "description": "Whether its tasks may use `hostPath` and `sandbox: none`, which expose the files of other namespaces. Default: false, unless it has every namespace.",
+                    "type": "boolean",
+                },
                 "authUrls": {
                     "description": "Allowed prefixes of `forwardAuth.url` outside a Route's namespace; `*` allows all. Default: none.",
                     "type": "array", "minItems": 1, "maxItems": 64,

@@ -1,9 +1,11 @@
-//! `spec.security` of a Namespace: its schema, and the check of workloads against it.
+//! `spec.security` of a Namespace: its schema, and the check of workloads against it and against
+//! the grants of their source.
 
 use std::collections::BTreeMap;
 
 use kelson_model::backup_spec::StoreSpec;
 use kelson_model::code::Code;
+use kelson_model::declared::Tenancy;
 use kelson_model::grants::missing_grants;
 use kelson_model::namespace::{NamespaceSpec, declared_namespace};
 use kelson_model::object::{Namespace, ObjectKey};
@@ -127,4 +129,36 @@ pub fn check_security(
     }
     loaded.reject(faults);
     loaded
+}
+
+/// Rejects the workloads that access their node's files without a grant of their source.
+pub fn check_host_access(loaded: &mut LoadedCommit, kinds: &Kinds, tenancy: &Tenancy) {
+    let mut faults = Vec::new();
+    for object in loaded.objects.iter() {
+        let desired = &object.desired;
+        // Most workloads need no grant, and are not parsed here.
+        let has = |text| desired.spec.text().contains(text);
+        let is_suspect =
+            !tenancy.has_every_namespace() && (has("\"hostPath\"") || has("\"sandbox\""));
+        let Some(kind) = kinds.get(&desired.key.kind).filter(|_| is_suspect) else {
+            continue;
+        };
+        let (reader, spec) = (kind.reader(), desired.spec.value());
+        for (place, template) in reader.pointers(&spec).iter().zip(reader.read(&spec)) {
+            for (at, why) in template
+                .iter()
+                .flat_map(|it| tenancy.host_access_denials(it))
+            {
+                let (at, hint) = (format!("/spec{place}{at}"), Tenancy::HOST_ACCESS_HINT);
+                faults.push(diagnostic_at(
+                    object,
+                    &at,
+                    Code::BeyondRights,
+                    why,
+                    hint.to_owned(),
+                ));
+            }
+        }
+    }
+    loaded.reject(faults);
 }
