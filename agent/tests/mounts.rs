@@ -57,6 +57,7 @@ pub(crate) fn check_all(user: Option<u32>) {
         only_a_rootless_user_overrides_file_permissions(&mut host, user).await;
         seeds_and_image_volumes_persist(&mut host).await;
         a_group_shares_scratch_until_its_last_task_is_deleted(&mut host).await;
+        a_new_volume_starts_as_the_images_directory_unless_it_declines(&mut host).await;
         sh(&format!("umount -l {volumes:?}"));
         host.assert_nothing_leaks().await;
     });
@@ -124,6 +125,22 @@ async fn a_volume_starts_as_the_image_of_its_writer_although_a_reader_came_first
     host.output(process).await;
     host.release("written");
     assert_eq!(host.output(reader).await, "app\nupload\ngit\n");
+}
+
+async fn a_new_volume_starts_as_the_images_directory_unless_it_declines(host: &mut Host) {
+    for (user, copy, expected) in [
+        ("root", None, "750 1000\n1000\n"),
+        ("app", None, "750 1000\n1000\n"),
+        ("nobody", None, "750 65534\n65534\n"),
+        ("root", Some(false), "755 0\n"),
+    ] {
+        let script = "stat -c '%a %u' /site; touch /site/new; stat -c %u /site/index || true";
+        let mut template = program(host, user, script, json!([]));
+        template["volumes"] =
+            json!([{"name": "data", "size": "1Gi", "path": "/site", "copyImage": copy}]);
+        let task = host.run(&template);
+        assert_eq!(host.output(task).await, expected, "{user}");
+    }
 }
 
 async fn a_sub_path_follows_no_link(host: &mut Host) {

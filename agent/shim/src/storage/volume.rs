@@ -34,6 +34,9 @@ pub struct VolumeSetup {
     pub is_writable: bool,
     /// Whether it starts as the image's directory.
     pub copies_image: bool,
+    /// Whether that is the default, which must not take the volume from a user that needs it.
+    #[serde(default)]
+    pub is_copy_implicit: bool,
     /// Who gets it if it still belongs to root, and no image has decided that.
     pub owner: Option<(u32, u32)>,
     /// The group that gets write access to all of it.
@@ -158,8 +161,8 @@ impl<'a> LockedVolume<'a> {
     ) -> io::Result<Node> {
         if setup.seeds.iter().all(|it| it.path != path) {
             let directory = self.ensure(path, true)?;
-            if let Some(image) = image.filter(|_| directory.stat.is_dir()) {
-                self.stage_copy(path, &directory, image, setup.is_writable)?;
+            if let Some(image) = image.filter(|it| it.stat.is_dir() && directory.stat.is_dir()) {
+                self.stage_copy(path, &directory, image, setup)?;
                 self.finish_copy()?;
             }
             self.claim(path, setup)?;
@@ -265,14 +268,21 @@ impl<'a> LockedVolume<'a> {
         path: &Path,
         directory: &Node,
         image: &Node,
-        is_writer: bool,
+        setup: &VolumeSetup,
     ) -> io::Result<()> {
+        let is_writer = setup.is_writable;
         let is_done = !is_writer && self.record.copied.contains(path) && !directory.is_empty()?;
         if is_done || !self.record.is_vacant(directory)? {
             return Ok(());
         }
         let has_content = !image.is_empty()?;
-        if is_writer && has_content || !self.record.owned.contains(path) {
+        let mut new_owner = None;
+        if setup.is_copy_implicit {
+            if is_writer {
+                new_owner = inherit_access(directory, image, setup.owner)?;
+            }
+            self.record.group.take_if(|_| has_content);
+        } else if is_writer && has_content || !self.record.owned.contains(path) {
             directory.set_access_like(image)?;
             self.record.group = None;
             // An empty directory of root is no reason to lock another writer out.
@@ -288,6 +298,9 @@ impl<'a> LockedVolume<'a> {
         // On a full disk, the space matters more than a second error.
         copy(image, &staged, &mut BTreeMap::new())
             .inspect_err(|_| drop(fs::remove_dir_all(&staged)))?;
+        if let Some((user, group)) = new_owner {
+            Node::open(&staged)?.walk(&mut |it| it.set_owner(Some(user), Some(group)))?;
+        }
         syncfs(&self.lock)?;
         for child in Node::open(&staged)?.children()?.take_while(|_| !is_writer) {
             child?.1.walk(&mut |it| {
@@ -333,6 +346,25 @@ impl<'a> LockedVolume<'a> {
         self.record.owned.insert(path.to_owned());
         Ok(())
     }
+}
+
+/// Gives an empty directory the owner and mode of the image's, except where a user other than root
+/// has or needs it, or a program has changed its mode. Returns that user and group if the image has
+/// another.
+fn inherit_access(
+    directory: &Node,
+    image: &Node,
+    writer: Option<(u32, u32)>,
+) -> io::Result<Option<(u32, u32)>> {
+    let (own, of_image) = (&directory.stat, (image.stat.uid(), image.stat.gid()));
+    let current = (own.uid() != 0).then_some((own.uid(), own.gid()));
+    let other = current.or(writer).filter(|it| it.0 != of_image.0);
+    if own.mode() & 0o7777 == 0o755 {
+        let (user, group) = other.unwrap_or(of_image);
+        directory.set_owner(Some(user), Some(group))?;
+        directory.set_mode(image.stat.mode() | 0o700)?;
+    }
+    Ok(other)
 }
 
 #[cfg(test)]
@@ -438,7 +470,15 @@ mod tests {
         let [root, image] = ["data", "app"].map(|it| Node::open(&disk.path(it)).unwrap());
         LockedVolume::open(&disk.path("data"))
             .unwrap()
-            .stage_copy(Path::new(""), &root, &image, true)
+            .stage_copy(
+                Path::new(""),
+                &root,
+                &image,
+                &VolumeSetup {
+                    is_writable: true,
+                    ..VolumeSetup::default()
+                },
+            )
             .unwrap();
         fs::rename(disk.path("copy/index"), disk.path("data/index")).unwrap();
         disk.mount("absent", false, Vec::new());

@@ -148,7 +148,8 @@ impl MountPlanner<'_> {
         let is_writable = !mount.read_only;
         VolumeSetup {
             is_writable,
-            copies_image: mount.copy_image,
+            copies_image: mount.copy_image.unwrap_or(mount.scratch.is_none()),
+            is_copy_implicit: mount.copy_image.is_none(),
             owner: self
                 .owner()
                 .filter(|it| is_writable && it.0 != 0 && mount.scratch.is_none()),
@@ -198,14 +199,15 @@ impl MountPlanner<'_> {
             let copy_image = template
                 .volumes
                 .iter()
-                .any(|it| it.name == volume.order.label.name && it.copy_image);
+                .find(|it| it.name == volume.order.label.name)
+                .and_then(|it| it.copy_image);
             let mount = Mount {
                 path: volume.path.clone(),
                 copy_image,
                 ..Mount::default()
             };
             let mut owner = (main.uid != 0).then_some((main.uid, main.gid));
-            if !copy_image && template.run.fs_group.is_none() {
+            if copy_image != Some(true) && template.run.fs_group.is_none() {
                 let is_first = self
                     .task
                     .plan
@@ -347,7 +349,7 @@ impl MountPlanner<'_> {
             }
             let mut mount = Mount {
                 path: path.display().to_string(),
-                copy_image: true,
+                copy_image: Some(true),
                 ..Mount::default()
             };
             if let Some(store) = store {

@@ -325,7 +325,7 @@ impl Planner<'_> {
         fields.extend(&map! {
             "path" => &mount.target,
             "readOnly" => mount.is_read_only.then_some(true),
-            "copyImage" => (is_volume && mount.copies_image).then_some(true),
+            "copyImage" => is_volume.then_some(mount.copies_image),
         });
         self.workload.main.mounts.push(fields);
         Some(())

@@ -19,9 +19,9 @@ pub struct VolumeSpec {
     /// Where every program of the task has it. Empty: only where a mount names it.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub path: String,
-    /// Whether it starts as the main image's directory at `path`.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub copy_image: bool,
+    /// Whether it starts as the main image's directory at `path`. By default, it does.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub copy_image: Option<bool>,
     /// Whether it stores each VOLUME of the main image that has no mount.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub image_volumes: bool,
@@ -71,9 +71,10 @@ pub struct Mount {
     /// The file or directory of the source to mount; `${NAME}` is expanded.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub sub_path: Option<String>,
-    /// Whether an empty source starts as the image's directory at `path`.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub copy_image: bool,
+    /// Whether an empty source starts as the image's directory at `path`. By default, a volume does
+    /// and a scratch directory does not.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub copy_image: Option<bool>,
     /// Whether a missing `host_path` is created as a directory.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub create: bool,
@@ -109,6 +110,16 @@ impl TaskTemplate {
         template
     }
 
+    /// Removes each `copyImage: false`, which cluster version 4 does not store.
+    pub(super) fn unset_declined_copies(&mut self) {
+        let steps = self.init.iter_mut().map(|it| &mut it.run);
+        let mounts = steps.chain([&mut self.run]).flat_map(|it| &mut it.mounts);
+        let of_volumes = self.volumes.iter_mut().map(|it| &mut it.copy_image);
+        for copy in mounts.map(|it| &mut it.copy_image).chain(of_volumes) {
+            copy.take_if(|it| !*it);
+        }
+    }
+
     /// The names of the Volumes that its programs mount, with repetitions.
     pub fn shared_volumes(&self) -> impl Iterator<Item = &str> {
         let mounts = self.runs().flat_map(|run| &run.mounts);
@@ -138,5 +149,25 @@ impl TaskTemplate {
                 volume.path.is_empty()
                     || paths.any(|it| it.starts_with('/') && parts(it).starts_with(&own))
             })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    #![expect(clippy::unwrap_used, reason = "tests")]
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn declining_the_copy_of_an_image_replaces_no_task() {
+        let id = |copy: Option<bool>| {
+            let mount = json!({"volume": "a", "path": "/b", "copyImage": copy});
+            let volume = json!({"name": "a", "size": "1Mi", "path": "/a", "copyImage": copy});
+            let spec = json!({"run": {"image": "a", "mounts": [mount]}, "volumes": [volume]});
+            TaskTemplate::from_spec(&spec, "").unwrap().content_id()
+        };
+        assert_eq!(id(Some(false)), id(None));
+        assert_ne!(id(Some(true)), id(None));
     }
 }

@@ -527,9 +527,10 @@ impl TaskTemplate {
     /// Some fields are excluded and can change without replacing the task: the replacement delay
     /// (read when the agent is unreachable), placement preferences (read at placement), volume
     /// sizes (applied by the agent), priority (read at preemption), and aliases, `headless` and
-    /// policy (applied by proxies), and backups (run by the leader).
+    /// policy (applied by proxies), backups (run by the leader), and `copyImage: false` (read only
+    /// for an empty volume).
     pub fn content_id(&self) -> u64 {
-        let started = Self {
+        let mut started = Self {
             unreachable: Unreachable {
                 replace_after: ReplaceAfter::default(),
                 ..self.unreachable
@@ -549,6 +550,7 @@ impl TaskTemplate {
             },
             ..self.clone()
         };
+        started.unset_declined_copies();
         let text = serde_json::to_vec(&started).unwrap_or_default();
         Digest::of(&text).number()
     }

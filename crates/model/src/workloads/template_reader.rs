@@ -179,7 +179,10 @@ impl<'a> TemplateReader<'a> {
             .and_then(Value::as_array)
             .into_iter()
             .flatten();
-        let template = TaskTemplate::from_spec(&template, "")?;
+        let mut template = TaskTemplate::from_spec(&template, "")?;
+        if self.version < 5 {
+            template.unset_declined_copies();
+        }
         if self.version < SHARED_VOLUMES_SINCE && volumes.any(|it| it.get("path").is_none()) {
             return Err("missing field `path`".to_owned());
         }
