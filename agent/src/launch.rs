@@ -45,7 +45,7 @@ use crate::record::{
     EXITED, ExitedRecord, LOCK, LOGS, LogLimit, ProcessIdentity, RECORD_VERSION, RUNNING,
     RunningRecord, SPEC, Spec, SpecRecord, WORK, read_bounded, read_record, replace_record,
 };
-use crate::restart::clear_run;
+use crate::restart::{clear_run, finished_steps};
 use crate::secrets::Secrets;
 use crate::shim_binary;
 use crate::volumes::Volumes;
@@ -155,7 +155,8 @@ impl Launcher {
             .await
     }
 
-    /// Frees what the previous run of a task had, and gives it an empty work directory.
+    /// Frees what the previous run of a task had. Its work directory is emptied, unless it holds
+    /// the results of finished init steps.
     pub(crate) async fn reset_directory(self: &Arc<Self>, task: TaskId) -> Result<(), String> {
         let _permit = self.start_permits.acquire().await;
         self.blocking(move |this| {
@@ -165,13 +166,7 @@ impl Launcher {
             }
             processes.remove_groups();
             this.release(task);
-            clear_run(&directory)
-                .and_then(|()| {
-                    fs::DirBuilder::new()
-                        .mode(0o700)
-                        .create(directory.join(WORK))
-                })
-                .map_err(|error| format!("the task's directory: {error}"))
+            clear_run(&directory).map_err(|error| format!("the task's directory: {error}"))
         })
         .await
     }
@@ -219,7 +214,9 @@ impl Launcher {
         group_volumes: &[VolumeOrder],
         groups: &mut TaskCgroups,
     ) -> Result<Spec, String> {
+        let finished = finished_steps(&self.layout.task(order.task));
         let task = Preparation {
+            is_resumed: !finished.is_empty(),
             launcher: self,
             order,
             plan,
@@ -246,6 +243,7 @@ impl Launcher {
                 init: steps
                     .map(|(step, run)| InitStep {
                         name: step.name.clone(),
+                        is_finished: finished.contains(&step.name),
                         run,
                     })
                     .collect(),

@@ -3,22 +3,25 @@
 //! *Guarantees*: a stop deletes `restart.json`, which also works on a full disk. A record that is
 //! missing or torn forbids a restart.
 
+use std::collections::BTreeSet;
 use std::fs;
 use std::io;
+use std::os::unix::fs::DirBuilderExt as _;
 use std::path::Path;
 use std::time::Duration;
 
 use kelson_agent_core::{RestartState, TaskOrder};
 use kelson_images::Image;
-use kelson_model::template::Protocol;
+use kelson_model::template::{Protocol, Run};
 use serde::{Deserialize, Serialize};
 use tokio::time::timeout;
 
 use crate::driver::remove_tree;
 use crate::health::Dialer;
 use crate::record::{
-    CHECKPOINT, IMAGES, LOGS, PREVIOUS, RECORD_VERSION, RESTART, RUNNING, RecordError, SPEC,
-    read_record, read_stop, remove_record, replace_record, sync,
+    CHECKPOINT, IMAGES, LOGS, PREVIOUS, RECORD_VERSION, RESTART, RUNNING, RecordError,
+    RunningRecord, SPEC, SpecRecord, WORK, read_record, read_stop, remove_record, replace_record,
+    sync,
 };
 
 /// The timeout of a connection to a task's upstream.
@@ -113,21 +116,53 @@ pub(crate) fn read_images(directory: &Path) -> Vec<Image> {
 
 /// Deletes the work directory and writable layers of a task without processes. Blocks.
 pub(crate) fn delete_scratch(directory: &Path) -> io::Result<()> {
+    delete_directories(directory, &[LOGS])
+}
+
+fn delete_directories(directory: &Path, kept: &[&str]) -> io::Result<()> {
     for entry in fs::read_dir(directory)? {
         let entry = entry?;
-        if entry.file_type()?.is_dir() && entry.file_name() != LOGS {
+        if entry.file_type()?.is_dir() && kept.iter().all(|it| entry.file_name() != *it) {
             remove_tree(&entry.path())?;
         }
     }
     Ok(())
 }
 
-/// Deletes what the previous run left, except its logs and what recovery needs. Blocks.
+/// The init steps that earlier runs have finished, after [`clear_run`]. A reboot may have lost
+/// their results, so it leaves none. Blocks.
+pub(crate) fn finished_steps(directory: &Path) -> BTreeSet<String> {
+    let previous = read_record::<RunningRecord>(directory, PREVIOUS)
+        .ok()
+        .flatten();
+    let previous = previous.filter(|it| it.boot_id == kelson_shim::proc::boot_id());
+    let spec = || read_record::<SpecRecord>(directory, SPEC).ok().flatten();
+    let Some((previous, spec)) = previous.and_then(|it| Some((it, spec()?))) else {
+        return BTreeSet::new();
+    };
+    let template = &spec.order.template;
+    // Each run can get a new network namespace, without the routes and rules of such a step.
+    let sets_up_network = |run: &Run| {
+        template.has_private_network() && run.capabilities.effective().any(|it| it == "NET_ADMIN")
+    };
+    let steps = spec.launch.init.iter().zip(&template.init).enumerate();
+    let finished = steps.filter(|(index, (step, written))| {
+        (step.is_finished || previous.step.is_none_or(|it| *index < it))
+            && !sets_up_network(&written.run)
+    });
+    finished.map(|(_, (step, _))| step.name.clone()).collect()
+}
+
+/// Deletes what the previous run left, except its logs, what recovery needs, and the work directory
+/// of finished init steps. Blocks.
 pub(crate) fn clear_run(directory: &Path) -> io::Result<()> {
     if directory.join(RUNNING).exists() {
         fs::rename(directory.join(RUNNING), directory.join(PREVIOUS))?;
     }
-    delete_scratch(directory)?;
+    match finished_steps(directory).is_empty() {
+        true => delete_scratch(directory)?,
+        false => delete_directories(directory, &[LOGS, WORK])?,
+    }
     let kept = [
         LOGS,
         SPEC,
@@ -142,11 +177,15 @@ pub(crate) fn clear_run(directory: &Path) -> io::Result<()> {
         let entry = entry?;
         let name = entry.file_name();
         // This includes the alternate files of those records.
-        if !kept.iter().any(|it| name.to_string_lossy().contains(it)) {
+        if name != WORK && !kept.iter().any(|it| name.to_string_lossy().contains(it)) {
             fs::remove_file(entry.path())?;
         }
     }
-    Ok(())
+    let mut builder = fs::DirBuilder::new();
+    builder
+        .recursive(true)
+        .mode(0o700)
+        .create(directory.join(WORK))
 }
 
 /// Fails if the task has an upstream that accepts no connection. A follower may discard its data

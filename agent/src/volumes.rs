@@ -87,6 +87,7 @@ impl Volumes {
         work: &Path,
         volumes: &[PlannedVolume],
         binds: bool,
+        is_resumed: bool,
     ) -> Result<Vec<BindMount>, String> {
         let mut bindings = Vec::new();
         for PlannedVolume { order, path } in volumes {
@@ -95,6 +96,10 @@ impl Volumes {
             let at = work.join(path);
             let attached = if binds {
                 make_directory(&at)
+            } else if is_resumed {
+                let parts = path.split('/').filter(|it| !matches!(*it, "" | "."));
+                let path = Vec::from_iter(parts).join("/");
+                kelson_shim::files::replace_link(work, &path, &directory.to_string_lossy())
             } else {
                 let parent = at.parent().map_or(Ok(()), make_directory);
                 parent.and_then(|()| symlink(&directory, &at))
@@ -403,7 +408,7 @@ mod tests {
         let volumes = Volumes::new(root.path().join("volumes"));
         let work = root.path().join("work");
         for (is_new, before) in [(true, ""), (false, "x"), (true, "xx")] {
-            let bindings = volumes.attach(&work, &planned(4, "db", is_new), false);
+            let bindings = volumes.attach(&work, &planned(4, "db", is_new), false, false);
             assert_eq!(bindings, Ok(Vec::new()));
             let file = work.join("var/data/file");
             assert_eq!(fs::read_to_string(&file).unwrap_or_default(), before);
@@ -446,7 +451,7 @@ mod tests {
         let volumes = Volumes::new(root.path().join("volumes"));
         let work = root.path().join("work");
         let bindings = volumes
-            .attach(&work, &planned(4, "db", true), true)
+            .attach(&work, &planned(4, "db", true), true, false)
             .unwrap();
         let binding = BindMount {
             directory: root.path().join("volumes/vol_4/data"),
@@ -461,7 +466,7 @@ mod tests {
         let root = tempfile::tempdir().unwrap();
         let volumes = Volumes::new(root.path().join("volumes"));
         let work = root.path().join("work");
-        let attach = |planned: [PlannedVolume; 1]| volumes.attach(&work, &planned, false);
+        let attach = |planned: [PlannedVolume; 1]| volumes.attach(&work, &planned, false, false);
         let gone = attach(planned(4, "db", false)).unwrap_err();
         assert_eq!(
             gone,
@@ -483,7 +488,7 @@ mod tests {
         let [planned] = planned(4, "db", true);
         let work = root.path().join("work");
         volumes
-            .attach(&work, std::slice::from_ref(&planned), false)
+            .attach(&work, std::slice::from_ref(&planned), false, false)
             .unwrap();
         let label = root.path().join("volumes/vol_4").join(LABEL);
         let written = fs::read(&label).unwrap();
@@ -502,7 +507,7 @@ mod tests {
         let volumes = Volumes::new(root.path().join("volumes"));
         let work = root.path().join("work");
         volumes
-            .attach(&work, &planned(4, "db", true), false)
+            .attach(&work, &planned(4, "db", true), false, false)
             .unwrap();
         let mut file = fs::File::create(work.join("var/data/file")).unwrap();
         file.write_all(&[1; 100_000]).unwrap();

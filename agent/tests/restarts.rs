@@ -11,6 +11,8 @@ use serde_json::json;
 use crate::support::host::{Host, block_on, sh};
 use crate::support::{Seen, wait_for, wait_gone};
 
+const KEPT: &str = "agent/volumes/vol_1/data/kept";
+
 #[test]
 fn processes_restart_in_place() {
     if containers::enter() {
@@ -32,6 +34,56 @@ fn rootless_containers_restart_in_place() {
         containers::share_checkout().unwrap();
         block_on(restarts(Some(Registry::start().unwrap()), Some(65_534)));
     }
+}
+
+#[test]
+fn a_restart_repeats_no_finished_init_step() {
+    if containers::enter() {
+        let registry = Registry::start().unwrap();
+        let image = ImageBuilder::busybox().unwrap();
+        let image = image.push(&registry, "shell:1").unwrap().reference;
+        block_on(resumes(Some(&image), None));
+        block_on(resumes(None, None));
+        block_on(resumes(None, Some("nobody")));
+    }
+}
+
+async fn resumes(image: Option<&str>, user: Option<&str>) {
+    let mut host = Host::start(image, None).await;
+    let program = |script: &str| {
+        let mut template = host.script(script);
+        if image.is_some() {
+            let mounts = template["run"]["mounts"].as_array_mut().unwrap();
+            mounts.push(json!({"scratch": "site", "path": "site"}));
+        }
+        template
+    };
+    let mut template = program("cat site/page key data/kept; echo kept > data/kept; sleep 999");
+    let step = program("echo step; mkdir -p site; echo page >> site/page; touch data/kept");
+    template["init"] = json!([{"name": "fetch", "run": step["run"]}]);
+    template["run"]["files"] =
+        json!([{"path": "key", "secretRef": "b"}, {"path": "a", "content": ""}]);
+    template["volumes"] = json!([{"name": "data", "size": "1Gi", "path": "data"}]);
+    if let Some(user) = user {
+        template["run"]["user"] = user.into();
+        template["run"]["sandbox"] = "isolated".into();
+    }
+    let task = host.run_with(&template, |it| {
+        it.restart = Some(v1::RestartPolicy::default())
+    });
+    let (mut pid, mut expected) = (host.ready(task).await, "step\npage\nvalue of b".to_owned());
+    host.kernel.acknowledge(false);
+    for count in 1..=2 {
+        let has_run = || host.log(task, "stdout") == expected && host.read(KEPT) == "kept\n";
+        wait_for("the output of a run", || has_run().then_some(())).await;
+        assert!(processes::signal(pid, Signal::KILL));
+        pid = restarted(&host, task, count).await;
+        expected += "page\nvalue of bkept\n";
+    }
+    wait_for("the last run", || {
+        (host.log(task, "stdout") == expected).then_some(())
+    })
+    .await;
 }
 
 /// Waits until a task is ready after this many restarts, and returns its process ID.

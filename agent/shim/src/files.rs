@@ -5,7 +5,7 @@ use std::io::{Read, Write};
 use std::os::fd::OwnedFd;
 use std::path::Path;
 
-use rustix::fs::{CWD, Mode, OFlags, mkdirat, openat, symlinkat};
+use rustix::fs::{AtFlags, CWD, Mode, OFlags, mkdirat, openat, symlinkat, unlinkat};
 use rustix::io::Errno;
 
 /// Writes a file at a relative path below `root`, creating its parent directories.
@@ -28,6 +28,17 @@ pub fn create_file(root: &Path, path: &str, content: &mut impl Read) -> std::io:
 /// Creates a symbolic link, with the same path checks as [`create_file`].
 pub fn create_link(root: &Path, path: &str, target: &str) -> std::io::Result<()> {
     let (at, name) = open_parent(root, path)?;
+    Ok(symlinkat(target, &at, name)?)
+}
+
+/// Like [`create_link`], in place of the link or mount point that an earlier run may have left.
+pub fn replace_link(root: &Path, path: &str, target: &str) -> std::io::Result<()> {
+    let (at, name) = open_parent(root, path)?;
+    match unlinkat(&at, name, AtFlags::empty()) {
+        Err(Errno::NOENT) => {}
+        Err(Errno::ISDIR) => unlinkat(&at, name, AtFlags::REMOVEDIR)?,
+        removed => removed?,
+    }
     Ok(symlinkat(target, &at, name)?)
 }
 

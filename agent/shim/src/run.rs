@@ -119,16 +119,12 @@ fn supervise(directory: &Path) -> Result<(), ShimError> {
         .then(|| resolver::hold(&spec))
         .transpose()
         .map_err(io("the namespaces for `run.dns: cluster`"))?;
-    let _secrets = match spec
-        .has_secrets
-        .then(|| secrets::hold(&spec.main))
-        .transpose()
-    {
+    let _secrets = match spec.has_secrets.then(|| secrets::hold(&spec)).transpose() {
         Ok(held) => held,
         Err(reason) => return finish(unstarted(&reason), &spec, &termination),
     };
     let mut watcher = Watcher::new(&spec, &termination).map_err(io("the control pipe"))?;
-    for (index, step) in spec.init.iter().enumerate() {
+    for (index, step) in spec.init.iter().enumerate().filter(|it| !it.1.is_finished) {
         let mut exited = run_program(&spec, Some(index), &mut watcher)?;
         if exited.code != Some(0) || exited.by_agent || exited.is_fenced {
             exited.step = Some(step.name.clone());
@@ -177,7 +173,7 @@ fn run_program(
         },
     };
     let record = running_record(pid.as_raw_pid().unsigned_abs(), step);
-    let is_first = step.unwrap_or(spec.init.len()) == 0;
+    let is_first = step == spec.init.iter().position(|it| !it.is_finished);
     if is_first {
         // While the gate starts.
         sync_spec(here)?;

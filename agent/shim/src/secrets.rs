@@ -12,10 +12,10 @@ use std::path::Path;
 use rustix::fs::{MemfdFlags, Mode, SealFlags, fchmod, fcntl_add_seals, memfd_create};
 use serde::{Deserialize, Serialize};
 
-use crate::files::{create_link, mode_of};
+use crate::files::{create_link, mode_of, replace_link};
 use crate::proc::descriptor_path;
 use crate::record::{SECRETS, WORK};
-use crate::spec::{Environment, Program};
+use crate::spec::{Environment, Spec};
 
 /// Maximum total size of the files in one bundle.
 const MAX_FILE_BYTES: usize = 4 << 20;
@@ -107,8 +107,8 @@ impl SecretBundle {
 
 /// Makes the task's secrets readable for as long as the returned files stay open. Runs in the
 /// task's directory. The files of a container or sandbox go to its tmpfs instead.
-pub(super) fn hold(main: &Program) -> Result<Vec<File>, String> {
-    let here = Path::new(".");
+pub(super) fn hold(spec: &Spec) -> Result<Vec<File>, String> {
+    let (here, main) = (Path::new("."), &spec.main);
     let linked = create_link(here, SECRETS, &descriptor_path(&std::io::stdin()));
     linked.map_err(|error| format!("its secrets: {error}"))?;
     if main.container.is_some() {
@@ -126,7 +126,13 @@ pub(super) fn hold(main: &Program) -> Result<Vec<File>, String> {
                 target
             }
         };
-        create_link(Path::new(WORK), &path, &target).map_err(describe)?;
+        let is_resumed = spec.init.iter().any(|it| it.is_finished);
+        let link = if is_resumed {
+            replace_link
+        } else {
+            create_link
+        };
+        link(Path::new(WORK), &path, &target).map_err(describe)?;
     }
     Ok(held)
 }

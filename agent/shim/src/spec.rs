@@ -87,11 +87,15 @@ pub struct Program {
 
 /// A program that must succeed before the next one starts.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
 pub struct InitStep {
     /// Its name in the manifest.
     pub name: String,
     /// What it runs.
     pub run: Program,
+    /// Whether an earlier run of the task has finished it, so that it is skipped.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_finished: bool,
 }
 
 /// The parts of the order that the shim acts on.

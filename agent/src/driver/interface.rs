@@ -74,6 +74,8 @@ pub(crate) struct Preparation<'a> {
     pub(crate) fetched: &'a mut [Fetched],
     /// The volumes of the other tasks of its group.
     pub(crate) group_volumes: &'a [VolumeOrder],
+    /// Whether it restarts with finished init steps, and so with its earlier work directory.
+    pub(crate) is_resumed: bool,
     /// Its cgroups, which exist.
     pub(crate) groups: &'a mut TaskCgroups,
 }

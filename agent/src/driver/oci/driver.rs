@@ -90,6 +90,7 @@ impl Driver for Oci {
             fetched,
             group_volumes,
             groups,
+            ..
         } = task;
         let (runtime, isolation) = (self.runtime()?, &launcher.isolation);
         let devices = cdi::resolve(&self.cdi_dirs, &order.devices)?;

@@ -5,11 +5,11 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use kelson_agent_core::{StepPlan, TaskOrder};
+use kelson_agent_core::{LaunchPlan, StepPlan, TaskOrder};
 use kelson_images::Install;
 use kelson_model::capability::Capability;
 use kelson_model::id::TaskId;
-use kelson_shim::files::{create_file, create_link};
+use kelson_shim::files::{create_file, create_link, replace_link};
 use kelson_shim::sandbox::{HostMount, Sandbox};
 use kelson_shim::spec::Program;
 use rustix::process::geteuid;
@@ -53,32 +53,24 @@ impl Driver for Process {
             plan,
             fetched,
             groups,
+            is_resumed,
             ..
         } = task;
         let work = launcher.layout.work(order.task);
-        for step in fetched.iter() {
-            install_artifacts(&work, step)?;
-        }
-        for (path, content) in fetched.iter_mut().flat_map(|step| &mut step.files) {
-            create_file(&work, path, content)
-                .map_err(|error| format!("the file '{path}': {error}"))?;
-        }
-        for (dependency, directory) in fetched.iter().flat_map(|step| &step.dependencies) {
-            let path = &dependency.path;
-            create_link(&work, path, &directory.to_string_lossy())
-                .map_err(|error| format!("the dependency \"{path}\": {error}"))?;
-        }
-        let directories = plan.steps().map(|step| &step.directory);
-        for path in plan.volumes.iter().map(|it| &it.path).chain(directories) {
-            check_inside(&work, path)?;
+        // The task may have redirected any path in the work directory that it keeps, so the agent
+        // only renews links there, which follows none.
+        if !is_resumed {
+            populate(&work, plan, fetched)?;
         }
         let mut sandboxes = sandbox::plan(launcher, order, plan, fetched)?;
-        link_certificate(&launcher.layout, order, &mut sandboxes)?;
+        link_certificate(&launcher.layout, order, &mut sandboxes, is_resumed)?;
         let mut sandboxes = sandboxes.into_iter();
         // A sandbox gets links to its volumes. A bind mount is made as root for each program and
         // check, at a path that the task could have redirected in the meantime.
         let binds = launcher.isolation.can_bind && sandboxes.len() == 0;
-        groups.bindings = launcher.volumes.attach(&work, &plan.volumes, binds)?;
+        groups.bindings = launcher
+            .volumes
+            .attach(&work, &plan.volumes, binds, is_resumed)?;
         // A sandboxed program creates its own.
         for step in plan
             .steps()
@@ -142,6 +134,7 @@ fn link_certificate(
     layout: &Layout,
     order: &TaskOrder,
     sandboxes: &mut [Sandbox],
+    is_resumed: bool,
 ) -> Result<(), String> {
     let Some(wanted) = order.template.run.certificate() else {
         return Ok(());
@@ -163,8 +156,32 @@ fn link_certificate(
     }
     let parts = wanted.path.split('/').filter(|it| !matches!(*it, "" | "."));
     let path = Vec::from_iter(parts).join("/");
-    create_link(&layout.work(order.task), &path, &target.to_string_lossy())
+    let link = if is_resumed {
+        replace_link
+    } else {
+        create_link
+    };
+    link(&layout.work(order.task), &path, &target.to_string_lossy())
         .map_err(|error| format!("the certificate's directory \"{path}\": {error}"))
+}
+
+fn populate(work: &Path, plan: &LaunchPlan, fetched: &mut [Fetched]) -> Result<(), String> {
+    for step in fetched.iter() {
+        install_artifacts(work, step)?;
+    }
+    for (path, content) in fetched.iter_mut().flat_map(|step| &mut step.files) {
+        create_file(work, path, content).map_err(|error| format!("the file '{path}': {error}"))?;
+    }
+    for (dependency, directory) in fetched.iter().flat_map(|step| &step.dependencies) {
+        let path = &dependency.path;
+        create_link(work, path, &directory.to_string_lossy())
+            .map_err(|error| format!("the dependency \"{path}\": {error}"))?;
+    }
+    let directories = plan.steps().map(|step| &step.directory);
+    for path in plan.volumes.iter().map(|it| &it.path).chain(directories) {
+        check_inside(work, path)?;
+    }
+    Ok(())
 }
 
 fn install_artifacts(work: &Path, step: &Fetched) -> Result<(), String> {
