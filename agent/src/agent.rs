@@ -219,6 +219,8 @@ impl Prepared {
         attributes.extend(
             crate::volumes::can_enforce_sizes().then(|| Capability::ENFORCED_SIZES.advertised()),
         );
+        let filters_ports = launcher.restricted_ports.is_supported;
+        attributes.extend(filters_ports.then(|| Capability::PORT_FILTER.advertised()));
         let devices = crate::capacity::devices(&config);
         let description = AgentDescription {
             name: config.name.clone(),

@@ -46,6 +46,7 @@ use crate::record::{
     RunningRecord, SPEC, Spec, SpecRecord, WORK, read_bounded, read_record, replace_record,
 };
 use crate::restart::{clear_run, finished_steps};
+use crate::restricted_ports::{self, RestrictedPorts};
 use crate::secrets::Secrets;
 use crate::shim_binary;
 use crate::volumes::Volumes;
@@ -79,6 +80,7 @@ pub(crate) struct Launcher {
     pub(crate) logs: LogLimit,
     pub(crate) programs: Arc<ProgramDigests>,
     ports: PortGuard,
+    pub(crate) restricted_ports: RestrictedPorts,
     pub(crate) retained_logs: RetainedLogs,
     pub(crate) cluster: Arc<ClusterConfig>,
     pub(crate) disk_usages: DiskUsages,
@@ -134,6 +136,7 @@ impl Launcher {
                 address: config.address.clone(),
                 range: PortRange { first, last },
             },
+            restricted_ports: RestrictedPorts::new(config),
             start_permits: Semaphore::new(MAX_CONCURRENT_STARTS),
             _lock: lock,
         }
@@ -258,7 +261,11 @@ impl Launcher {
                 resolver: prepared.resolver,
                 oom_score: burst_oom_score(&order.template),
                 namespaces: prepared.namespaces,
-                awaits_publishing: prepared.network.is_some() && !order.ports.is_empty(),
+                awaits_publishing: self.restricted_ports.prepare(order)
+                    || prepared.network.is_some() && !order.ports.is_empty(),
+                exposure: self
+                    .has_exposed_ports(order)
+                    .then(|| restricted_ports::WARNING.to_owned()),
             },
             network: prepared.network,
             order: order.clone(),
@@ -270,6 +277,18 @@ impl Launcher {
             self.secrets.stage(order.task, secrets);
         }
         Ok(spec.launch)
+    }
+
+    /// Whether a task has a restricted port that this node cannot close.
+    pub(crate) fn has_exposed_ports(&self, order: &TaskOrder) -> bool {
+        self.restricted_ports
+            .is_exposed(order, self.drivers.is_routed())
+    }
+
+    /// Makes the ports that a task has claimed reachable, by the clients that they admit. Blocks.
+    fn publish(&self, task: TaskId) -> Result<(), String> {
+        self.restricted_ports.close(task)?;
+        self.drivers.all().try_for_each(|it| it.publish(task))
     }
 
     /// A port that is published on loopback must be free there too.
@@ -289,6 +308,7 @@ impl Launcher {
     /// Frees what the drivers have for a task. Blocks.
     fn release(&self, task: TaskId) {
         self.drivers.all().for_each(|driver| driver.release(task));
+        self.restricted_ports.release(task);
     }
 
     /// Starts the shim once a permit is free, and reports its progress and the exit. Returns when
@@ -320,8 +340,7 @@ impl Launcher {
         let mut lines = BufReader::new(reader).lines();
         while let Ok(Some(line)) = lines.next_line().await {
             if line == "claimed" {
-                let publish =
-                    move |this: &Self| this.drivers.all().try_for_each(|it| it.publish(task));
+                let publish = move |this: &Self| this.publish(task);
                 let error = self.blocking(publish).await.err().unwrap_or_default();
                 // These fail only if the shim is gone.
                 let _ = writer.write_all(error.as_bytes()).await;

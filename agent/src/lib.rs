@@ -61,6 +61,7 @@ mod record;
 mod recovery;
 mod reset;
 mod restart;
+mod restricted_ports;
 mod scratch;
 mod secrets;
 mod shim_binary;

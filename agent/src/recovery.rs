@@ -145,6 +145,7 @@ pub(crate) fn recover(launcher: &Launcher) -> std::io::Result<Vec<RecoveredTask>
         tracing::info!(swept, "killed cgroups that belong to no task");
     }
     launcher.drivers.all().for_each(|it| it.adopt(&running));
+    launcher.restricted_ports.adopt(&running);
     launcher.isolation.vacate_service();
     Ok(out)
 }

@@ -254,6 +254,9 @@ impl Supervisor {
             Some(self.isolation.as_str()).filter(|line| !line.is_empty()),
             disk,
             self.launcher.drivers.for_order(order).unenforced(),
+            self.launcher
+                .has_exposed_ports(order)
+                .then_some(crate::restricted_ports::UNENFORCED),
             (order.forbids_root && is_root()).then_some(RUNS_AS_ROOT),
         ];
         parts.into_iter().flatten().collect::<Vec<_>>().join(", ")

@@ -130,6 +130,70 @@ fn a_redis_cluster_forms_and_an_outsider_reaches_only_published_ports() -> Resul
     Ok(())
 }
 
+#[test]
+fn only_the_cluster_reaches_a_dynamic_port_by_default() -> Result<()> {
+    if !containers::enter() {
+        return Ok(());
+    }
+    let hosts = LanHost::create(3)?;
+    let (mut cluster, outsider) = (LanCluster::start(&hosts[..2])?, hosts[2]);
+    let image = ImageBuilder::busybox()?.push(&cluster.registry, "web:1")?;
+    let listen = ["httpd", "-f", "-p", "${PORT}"];
+    let busybox = containers::tool("busybox")?;
+    let process = json!({"command": busybox, "args": listen});
+    let container = json!({"image": image.reference, "command": "busybox", "args": listen});
+    let mut on_host = container.clone();
+    on_host["network"] = "host".into();
+    let cases = [
+        ("container", &container, json!({}), false),
+        ("host", &on_host, json!({}), false),
+        ("process", &process, json!({}), false),
+        ("opened", &process, json!({"publish": "node"}), true),
+        ("fixed", &process, json!({"port": 8001}), true),
+        (
+            "closed",
+            &process,
+            json!({"port": 8002, "publish": "cluster"}),
+            false,
+        ),
+    ];
+    for (name, run, mut port, _) in cases.clone() {
+        port["name"] = "http".into();
+        let spec = json!({
+            "run": run,
+            "ports": [port],
+            "readiness": {"tcp": {"port": "http"}},
+            "placement": {"constraints": [{"attribute": "machine", "is": "machine-0"}]},
+        });
+        cluster.write("Service", "default", name, &spec)?;
+    }
+    cluster.settle(&cluster.repo.commit("deploy")?)?;
+    let mut ports = Vec::new();
+    for (name, _, _, is_open) in cases {
+        let tasks = cluster.cli.json(&["tasks", name, "--live"])?;
+        let port = tasks["items"][0]["ports"]["http"].as_u64().unwrap();
+        assert_eq!(
+            connects(outsider, hosts[0].address(), port),
+            is_open,
+            "{name}"
+        );
+        assert!(connects(hosts[1], hosts[0].address(), port), "{name}");
+        ports.push(port);
+    }
+
+    // A process is also closed over IPv6, and after a firewall reload without its agent.
+    let server = std::net::Ipv6Addr::new(0x2001, 0xdb8, 0, 0, 0, 0, 0, 1);
+    hosts[0].run(&format!("ip address add {server}/64 dev eth0 nodad"))?;
+    outsider.run("ip address add 2001:db8::2/64 dev eth0 nodad")?;
+    cluster.members.kill_agent(0)?;
+    hosts[0].run("nft flush ruleset")?;
+    for address in [IpAddr::from(server), hosts[0].address().into()] {
+        assert!(connects(outsider, address, ports[3]), "{address}");
+        assert!(!connects(outsider, address, ports[2]), "{address}");
+    }
+    Ok(())
+}
+
 /// A proxy that reconnects gets only the node records that have changed.
 #[test]
 fn routes_to_other_nodes_outlast_a_restart_of_all_members() -> Result<()> {

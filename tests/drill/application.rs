@@ -1,7 +1,6 @@
 //! The application: web containers queue each write in Redis, and a worker processes the queue.
 
 use std::io::{Read as _, Write as _};
-use std::net::TcpStream;
 use std::path::Path;
 use std::time::Duration;
 
@@ -159,12 +158,13 @@ pub(crate) fn stored(cluster: &Cluster, list: &str) -> Result<Vec<u64>> {
         .ready("db")?
         .pop()
         .context("the database is not ready")?;
-    let address = format!(
-        "{}:{}",
-        task["address"].as_str().unwrap(),
-        task["ports"]["redis"]
-    );
-    let (mut stream, mut reply) = (TcpStream::connect(address)?, String::new());
+    let port = u16::try_from(task["ports"]["redis"].as_u64().unwrap())?;
+    let node = cluster
+        .hosts
+        .iter()
+        .find(|it| task["address"] == it.address && it.is_on());
+    let node = node.context("the database's node is off")?;
+    let (mut stream, mut reply) = (node.connect(&node.address, port)?, String::new());
     stream.set_read_timeout(Some(Duration::from_secs(30)))?;
     write!(stream, "LRANGE {list} 0 -1\r\nQUIT\r\n")?;
     stream.read_to_string(&mut reply)?;

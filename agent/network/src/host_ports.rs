@@ -11,7 +11,7 @@ use crate::conntrack::UDP;
 use crate::container_table::table_name;
 use crate::firewall::is_port_table;
 use crate::network::{PortMapping, PortScope};
-use crate::nfnetlink::{self, Attributes, attribute};
+use crate::nfnetlink::{self, Attributes, Family, attribute};
 use crate::routes::is_local;
 use crate::ruleset::{TABLE, table_names};
 
@@ -43,7 +43,10 @@ impl HostPorts {
     /// The caller lacks `CAP_NET_ADMIN`.
     pub fn read() -> io::Result<Self> {
         let (socket, mut all) = (nfnetlink::open()?, Self::default());
-        for table in table_names()?.into_iter().filter(|it| is_port_table(it)) {
+        for table in table_names(Family::Ip)?
+            .into_iter()
+            .filter(|it| is_port_table(it))
+        {
             let addresses = elements(&socket, &table, "addresses", |it| {
                 it.get(KEY)?.get(VALUE)?.address()
             })?;

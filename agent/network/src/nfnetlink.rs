@@ -12,7 +12,23 @@ use socket2::{Domain, Socket, Type};
 pub(crate) const DATAGRAM: usize = 64 << 10;
 /// The netlink header and `nfgenmsg`.
 const HEADERS: usize = 20;
-const IPV4: u8 = 2;
+
+/// The address family of an nftables table, with its number in netlink.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Family {
+    /// IPv4 and IPv6.
+    Inet = 1,
+    Ip = 2,
+}
+
+impl std::fmt::Display for Family {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str(match self {
+            Self::Inet => "inet",
+            Self::Ip => "ip",
+        })
+    }
+}
 
 /// A sequence of netlink attributes.
 #[derive(Debug, Clone, Copy)]
@@ -83,9 +99,9 @@ impl<'a> Message<'a> {
     }
 
     /// Returns `None` for another address family.
-    pub(crate) fn ipv4(&self) -> Option<Attributes<'a>> {
+    pub(crate) fn of_family(&self, wanted: Family) -> Option<Attributes<'a>> {
         let ([family, ..], rest) = self.payload.split_first_chunk::<4>()?;
-        (*family == IPV4).then_some(Attributes(rest))
+        (*family == wanted as u8).then_some(Attributes(rest))
     }
 }
 
@@ -101,24 +117,31 @@ pub(crate) fn dump(
     attributes: &[u8],
     each: impl FnMut(Attributes),
 ) -> io::Result<()> {
-    request(socket, kind, NLM_F_DUMP, attributes, each)
+    request(socket, Family::Ip, kind, NLM_F_DUMP, attributes, each)
 }
 
 /// Updates or deletes an IPv4 object, if it still exists.
 pub(crate) fn change(socket: &Socket, kind: u16, attributes: &[u8]) -> io::Result<()> {
-    request(socket, kind, NLM_F_ACK, attributes, |_| {})
+    request(socket, Family::Ip, kind, NLM_F_ACK, attributes, |_| {})
 }
 
-fn request(
+/// Sends a request about the objects of a family, and passes on their attributes.
+pub(crate) fn request(
     socket: &Socket,
+    family: Family,
     kind: u16,
     flags: u16,
     attributes: &[u8],
     mut each: impl FnMut(Attributes),
 ) -> io::Result<()> {
-    exchange(socket, kind, flags, [IPV4, 0, 0, 0], attributes, |it| {
-        it.ipv4().into_iter().for_each(&mut each)
-    })
+    exchange(
+        socket,
+        kind,
+        flags,
+        [family as u8, 0, 0, 0],
+        attributes,
+        |it| it.of_family(family).into_iter().for_each(&mut each),
+    )
 }
 
 /// Sends a request and passes on its replies. Generic netlink has the same framing.

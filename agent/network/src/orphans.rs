@@ -10,6 +10,7 @@ use crate::error::{NetworkError, during};
 use crate::firewall::{apply, is_port_table};
 use crate::host_ports::HostPorts;
 use crate::netlink::Netlink;
+use crate::nfnetlink::Family;
 use crate::ruleset::table_names;
 use crate::subnet::Subnet;
 use crate::veth::interface_of;
@@ -22,7 +23,7 @@ pub fn release_orphaned_ports(data_dir: &Path) -> Result<(), NetworkError> {
     let failed = during("read the port mappings of other agents");
     let own = table_name(data_dir);
     // An agent that cannot use nftables has no such predecessor.
-    let mut tables = table_names().unwrap_or_default();
+    let mut tables = table_names(Family::Ip).unwrap_or_default();
     tables.retain(|it| is_port_table(it));
     // A twin's name extends that of its original, and it exists only while its agent runs.
     let is_alone = |name: &&String| {

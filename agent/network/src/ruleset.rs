@@ -8,13 +8,14 @@ use std::io::{self, Read as _};
 use std::os::fd::{AsFd, BorrowedFd};
 use std::path::{Path, PathBuf};
 
+use netlink_packet_core::NLM_F_DUMP;
 use rustix::net::netlink::SocketAddrNetlink;
 use rustix::net::sockopt::set_socket_recv_buffer_size_force;
 use socket2::Socket;
 
 use crate::error::{NetworkError, during};
 use crate::firewall;
-use crate::nfnetlink::{self, Attributes, DATAGRAM, Message};
+use crate::nfnetlink::{self, Attributes, DATAGRAM, Family, Message};
 use crate::twin::{self, Twin};
 
 const NFTABLES_GROUP: u32 = 1 << 6;
@@ -34,10 +35,11 @@ pub enum Integrity {
     Changed,
 }
 
-/// A table of the `ip` family. Its descriptor becomes readable when any table changes.
+/// A table, by default of the `ip` family. Its descriptor becomes readable when any table changes.
 #[derive(Debug)]
 pub struct Ruleset {
     table: String,
+    family: Family,
     events: Socket,
     /// Whether Kelson has created the namespace, so that no other program manages its firewall.
     is_private: bool,
@@ -67,6 +69,7 @@ impl Ruleset {
         };
         Ok(Self {
             table: table.to_owned(),
+            family: Family::Ip,
             events: subscribe().map_err(during("watch the nftables rules"))?,
             integrity: Integrity::Intact,
             is_private: crate::netns::is_entered(),
@@ -85,13 +88,22 @@ impl Ruleset {
         self
     }
 
-    /// Deletes a table, if it exists.
+    pub(crate) fn in_family(mut self, family: Family) -> Self {
+        self.family = family;
+        self
+    }
+
+    /// Deletes a table of the `ip` family, if it exists.
     ///
     /// # Errors
     /// `nft` failed.
     pub fn delete(table: &str) -> Result<(), NetworkError> {
-        firewall::apply(&deletion(table))?;
-        twin::delete_persistent(table, None).map_err(during("delete the copy of a table"))
+        Self::delete_in(Family::Ip, table)
+    }
+
+    pub(crate) fn delete_in(family: Family, table: &str) -> Result<(), NetworkError> {
+        firewall::apply(&deletion(family, table))?;
+        twin::delete_persistent(family, table, None).map_err(during("delete the copy of a table"))
     }
 
     /// Deletes the table and runs a script that defines it, in one transaction.
@@ -100,7 +112,7 @@ impl Ruleset {
     /// `nft` failed, and nothing has changed; or an outdated twin cannot be deleted.
     pub fn replace(&mut self, script: &str) -> Result<(), NetworkError> {
         self.read_events(0);
-        firewall::apply(&(deletion(&self.table) + script))?;
+        firewall::apply(&(deletion(self.family, &self.table) + script))?;
         self.integrity = Integrity::Intact;
         self.read_events(1);
         if !self.is_private
@@ -109,7 +121,7 @@ impl Ruleset {
             tracing::warn!(%error, table = self.table, "a firewall reload will interrupt this table");
         }
         if !self.is_private && self.data_dir.is_some() {
-            twin::delete_persistent(&self.table, self.twin.as_ref())
+            twin::delete_persistent(self.family, &self.table, self.twin.as_ref())
                 .map_err(during("delete the outdated copy of a table"))?;
         }
         Ok(())
@@ -118,10 +130,10 @@ impl Ruleset {
     /// A separate transaction, so that one of the two tables is always at rest.
     fn replace_twin(&mut self, script: &str) -> Result<(), NetworkError> {
         self.twin.take_if(|it| !it.is_alive());
-        let mut twin = self
-            .twin
-            .take()
-            .map_or_else(|| Twin::create(&self.table, self.data_dir.as_deref()), Ok)?;
+        let mut twin = self.twin.take().map_or_else(
+            || Twin::create(self.family, &self.table, self.data_dir.as_deref()),
+            Ok,
+        )?;
         twin.replace(script)?;
         self.twin = Some(twin);
         // As for the table itself, an overflow by this transaction is no reason to rebuild.
@@ -198,7 +210,10 @@ impl Ruleset {
         for message in Message::all(datagram) {
             if message.kind == END_OF_TRANSACTION {
                 self.is_counted = false;
-            } else if let Some(table) = message.ipv4().and_then(|it| it.get(TABLE)?.string()) {
+            } else if let Some(table) = message
+                .of_family(self.family)
+                .and_then(|it| it.get(TABLE)?.string())
+            {
                 self.have_mappings_changed |= firewall::is_port_table(table);
                 if table == self.table && !self.is_counted {
                     self.is_counted = true;
@@ -216,20 +231,27 @@ impl AsFd for Ruleset {
     }
 }
 
-fn deletion(table: &str) -> String {
-    format!("add table ip {table}\ndelete table ip {table}\n")
+fn deletion(family: Family, table: &str) -> String {
+    format!("add table {family} {table}\ndelete table {family} {table}\n")
 }
 
-/// Lists the tables of the `ip` family.
-pub(crate) fn table_names() -> io::Result<Vec<String>> {
+/// Lists the tables of a family.
+pub(crate) fn table_names(family: Family) -> io::Result<Vec<String>> {
     let mut names = Vec::new();
-    nfnetlink::dump(&nfnetlink::open()?, GET_TABLE, &[], |table| {
-        names.extend(
-            table
-                .get(TABLE)
-                .and_then(Attributes::string)
-                .map(str::to_owned),
-        );
-    })?;
+    nfnetlink::request(
+        &nfnetlink::open()?,
+        family,
+        GET_TABLE,
+        NLM_F_DUMP,
+        &[],
+        |table| {
+            names.extend(
+                table
+                    .get(TABLE)
+                    .and_then(Attributes::string)
+                    .map(str::to_owned),
+            );
+        },
+    )?;
     Ok(names)
 }

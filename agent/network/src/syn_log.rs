@@ -81,7 +81,7 @@ impl SynLog {
         let packets = messages
             .filter(|it| it.kind == PACKET)
             .filter_map(|message| {
-                let fields = message.ipv4()?;
+                let fields = message.of_family(nfnetlink::Family::Ip)?;
                 let has_prefix = fields.get(PREFIX).and_then(Attributes::string) == Some(prefix);
                 Some((Syn::parse(fields.get(PAYLOAD)?.0)?, has_prefix))
             });

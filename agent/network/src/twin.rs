@@ -24,6 +24,7 @@ use rustix::process::{Pid, PidfdFlags, Signal, kill_process_group, pidfd_open};
 
 use crate::error::{NetworkError, during};
 use crate::firewall::{await_exit, find_program};
+use crate::nfnetlink::Family;
 use crate::ruleset::table_names;
 
 const TIMEOUT: Duration = Duration::from_secs(60);
@@ -40,13 +41,22 @@ while kill -0 "$HOLDER" && [ -d "$DATA" ] && [ -e "$PROGRAM" ] && sleep 1; do :;
 #[must_use]
 pub fn lists_twin(ruleset: &str) -> bool {
     let mut pairs = ruleset.lines().zip(ruleset.lines().skip(1));
-    pairs.any(|(head, next)| head.starts_with("table ip kelson_") && next.contains("flags owner"))
+    let is_own = |head: &str| {
+        ["table ip kelson_", "table inet kelson_"]
+            .iter()
+            .any(|it| head.starts_with(it))
+    };
+    pairs.any(|(head, next)| is_own(head) && next.contains("flags owner"))
 }
 
 /// Deletes the persistent twins of a table, whichever process created them.
-pub(crate) fn delete_persistent(original: &str, except: Option<&Twin>) -> io::Result<()> {
+pub(crate) fn delete_persistent(
+    family: Family,
+    original: &str,
+    except: Option<&Twin>,
+) -> io::Result<()> {
     let (prefix, marker) = (format!("{original}_"), format!("{VARIABLE}={original}"));
-    let mut tables = table_names()?;
+    let mut tables = table_names(family)?;
     tables.retain(|name| except.is_none_or(|it| it.name != *name));
     let holders = tables
         .iter()
@@ -80,6 +90,7 @@ fn installed_program() -> io::Result<PathBuf> {
 
 #[derive(Debug)]
 pub(crate) struct Twin {
+    family: Family,
     original: String,
     name: String,
     /// The holder, and the watchdog of a persistent twin.
@@ -93,7 +104,11 @@ pub(crate) struct Twin {
 impl Twin {
     /// Creates an empty twin. Its name is unique, since a predecessor may still hold its own.
     /// With a data directory, it is persistent.
-    pub(crate) fn create(original: &str, data_dir: Option<&Path>) -> Result<Self, NetworkError> {
+    pub(crate) fn create(
+        family: Family,
+        original: &str,
+        data_dir: Option<&Path>,
+    ) -> Result<Self, NetworkError> {
         let program = find_program("nft").ok_or(NetworkError::NoNft)?;
         let spawn = || {
             let mut nft = Command::new(&program);
@@ -108,6 +123,7 @@ impl Twin {
             let holder = nft.spawn()?;
             let pid = holder.id();
             let mut twin = Self {
+                family,
                 original: original.to_owned(),
                 name: format!("{original}_{pid}"),
                 processes: vec![holder],
@@ -123,7 +139,10 @@ impl Twin {
         let mut twin = spawn().map_err(during("run nft"))?;
         // Its line editor warns about an unknown terminal at startup, which would spoil a script.
         twin.exchange("").map_err(during("run nft"))?;
-        twin.run(&format!("table ip {} {{ flags owner; }}\n", twin.name))?;
+        twin.run(&format!(
+            "table {family} {} {{ flags owner; }}\n",
+            twin.name
+        ))?;
         twin.is_persistent = data_dir.is_some();
         Ok(twin)
     }
@@ -151,10 +170,11 @@ impl Twin {
 
     /// Gives the twin the content of a script that defines the original.
     pub(crate) fn replace(&mut self, script: &str) -> Result<(), NetworkError> {
-        let (name, head) = (&self.name, format!("table ip {} {{", self.name));
+        let (family, name) = (self.family, &self.name);
+        let head = format!("table {family} {name} {{");
         let script = script.replace(&self.original, name);
         let script = script.replace(&head, &format!("{head} flags owner;"));
-        self.run(&format!("delete table ip {name}\n{script}"))
+        self.run(&format!("delete table {family} {name}\n{script}"))
     }
 
     /// Changes the original and the twin in one transaction.

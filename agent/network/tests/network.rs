@@ -222,7 +222,10 @@ fn a_saved_ruleset_is_flagged_unless_it_loads() {
     let network = network();
     let _container = network.create().unwrap();
     sh("nft add table ip own");
-    for (filter, loads) in [("cat", false), ("sed '/^table ip kelson_/,/^}/d'", true)] {
+    for (filter, loads) in [
+        ("cat", false),
+        ("sed '/^table [a-z]* kelson_/,/^}/d'", true),
+    ] {
         let saved = sh(&format!("echo flush ruleset; nft list ruleset | {filter}"));
         assert!(saved.contains("table ip own"));
         assert_eq!(lists_twin(&saved), !loads);

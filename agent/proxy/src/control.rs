@@ -44,6 +44,8 @@ pub enum Request {
     HostPortSockets,
     /// The proxy replies once the network policy of the task at this address is installed.
     AwaitPolicy(IpAddr, TaskId),
+    /// The proxy replies once it has applied the agent's list of restricted ports.
+    AwaitRestrictedPorts,
     /// The proxy counts the tracked connections of containers.
     Flows,
     /// The proxy saves its catalog and sends its listeners. One more byte makes it drain and exit.
@@ -172,6 +174,14 @@ pub async fn attach(data_dir: &Path, attachment: Attachment) -> Result<Ipv4Addr,
 /// As for [`attach`].
 pub async fn await_policy(data_dir: &Path, address: IpAddr, task: TaskId) -> Result<(), String> {
     ask(data_dir, Request::AwaitPolicy(address, task)).await
+}
+
+/// Waits until the ports of [`crate::save_restricted_ports`] are closed.
+///
+/// # Errors
+/// As for [`attach`].
+pub async fn await_restricted_ports(data_dir: &Path) -> Result<(), String> {
+    ask(data_dir, Request::AwaitRestrictedPorts).await
 }
 
 /// Counts the tracked connections of the agent's containers.

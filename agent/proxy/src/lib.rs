@@ -13,6 +13,7 @@
 //! tunnel.json      the peers that the tunnel reaches (tunnel/keeper.rs)
 //! wireguard.key    the node's private key (tunnel/identity.rs)
 //! policy           exists while the table of network policy may (policy/enforcer.rs)
+//! restricted-ports.json   the agent's list of ports to close (restricted_ports.rs)
 //! proxy.log        its log
 //! ```
 //!
@@ -30,6 +31,7 @@ mod node;
 mod policy;
 mod probes;
 mod process;
+mod restricted_ports;
 mod roles;
 mod saved_ruleset;
 mod settings;
@@ -38,8 +40,8 @@ mod sync;
 mod tunnel;
 
 pub use control::{
-    Request, Status, attach, await_policy, flows, open, read_frame, receive, request_stop, status,
-    write_frame,
+    Request, Status, attach, await_policy, await_restricted_ports, flows, open, read_frame,
+    receive, request_stop, status, write_frame,
 };
 pub use directory::Directory;
 pub use drain_link::{follow_successor, serve_predecessor};
@@ -48,6 +50,7 @@ pub use ingress_health::IngressHealth;
 pub use policy::{Enforcer, remove_policy_table};
 pub use probes::{Findings, Prober};
 pub use process::{MODE, run};
+pub use restricted_ports::{remove_port_filter, save_restricted_ports};
 pub use roles::follow_roles;
 pub use settings::{Launch, Settings, StartError, TELEMETRY, parse_network};
 pub use tunnel::{TunnelKeeper, TunnelReport, tunnel_attributes};

@@ -23,6 +23,7 @@ use crate::host_ports::inherit_sockets;
 use crate::listeners::{Listeners, is_resolved};
 use crate::policy::Enforcer;
 use crate::probes::Findings;
+use crate::restricted_ports::RestrictedPorts;
 use crate::settings::{Launch, Settings, StartError, TELEMETRY, parse_network};
 use crate::store::Store;
 use crate::tunnel::SharedTunnel;
@@ -38,6 +39,7 @@ pub(crate) struct Node {
     pub(crate) virtual_ips: VirtualIps,
     pub(crate) policy: Arc<Enforcer>,
     pub(crate) host_ports: HostPortService,
+    pub(crate) restricted_ports: RestrictedPorts,
     pub(crate) ingress: Option<Ingress>,
     pub(crate) firewall: Arc<FirewallRules>,
     pub(crate) tunnel: SharedTunnel,
@@ -107,6 +109,7 @@ impl Node {
         Ok(Self {
             virtual_ips: router.0.get_or_init(start).clone(),
             host_ports,
+            restricted_ports: RestrictedPorts::new(data_dir, catalog.clone()),
             addresses: ProxyReport {
                 dns: Some(own.to_string()),
                 ingress: address(&listeners.ingress),
@@ -140,6 +143,7 @@ impl Node {
         problems.extend(self.virtual_ips.problems());
         problems.extend(self.unbound.iter().map(ToString::to_string));
         problems.extend(self.host_ports.problems());
+        problems.extend(self.restricted_ports.problem.borrow().clone());
         problems.extend(self.store.problem());
         let tunnel = self.tunnel.report.borrow().clone();
         problems.extend(tunnel.problem);

@@ -156,6 +156,11 @@ impl Proxy {
         let repairing = tokio::spawn(Arc::clone(&self.node.firewall).run());
         let policy = Arc::clone(&self.node.policy);
         self.monitors.spawn(async move { policy.run().await });
+        if geteuid().is_root() {
+            let node = Arc::clone(&self.node);
+            self.monitors
+                .spawn(async move { node.restricted_ports.run().await });
+        }
         let end = self.serve_control().await;
         saving.abort();
         repairing.abort();
@@ -166,6 +171,7 @@ impl Proxy {
             End::Replaced(confirmation) => {
                 tracing::info!(pid = std::process::id(), "proxy replaced; draining");
                 self.node.policy.retire();
+                self.node.restricted_ports.retire();
                 drop(tunnel);
                 drop(confirmation);
                 self.monitors
@@ -190,6 +196,7 @@ impl Proxy {
                 self.node.host_ports.remove().await;
                 self.node.firewall.remove();
                 self.node.policy.remove();
+                self.node.restricted_ports.remove();
                 if let Some(tunnel) = tunnel {
                     tunnel.remove();
                 }
@@ -326,6 +333,10 @@ async fn handle(
         }
         Request::AwaitPolicy(address, task) => {
             let reply = node.policy.confirm(address, task).await;
+            send(&mut stream, &reply).await.map(|()| None)
+        }
+        Request::AwaitRestrictedPorts => {
+            let reply = tokio::task::block_in_place(|| node.restricted_ports.sync());
             send(&mut stream, &reply).await.map(|()| None)
         }
         Request::Flows => {

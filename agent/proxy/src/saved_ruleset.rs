@@ -37,6 +37,6 @@ fn problem() -> Option<String> {
         .find(|file| fs::read_to_string(file).is_ok_and(|it| lists_twin(&it)))?;
     Some(format!(
         "{file} contains Kelson's tables, so reloading the firewall will fail; \
-         delete each `table ip kelson_*` from the file"
+         delete each table `kelson_*` from the file"
     ))
 }

@@ -60,6 +60,9 @@ pub struct Spec {
     /// The OOM score adjustment of a process that may exceed its memory request.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub oom_score: Option<u64>,
+    /// What the task's status shows if the node cannot restrict its ports.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub exposure: Option<String>,
 }
 
 /// The main program or an init step.
@@ -147,7 +150,8 @@ impl Spec {
 
     /// What the task's status shows while the main program runs.
     pub fn warning(&self) -> Option<String> {
-        self.main.container.as_ref()?.warning.clone()
+        let of_container = || self.main.container.as_ref()?.warning.clone();
+        self.exposure.clone().or_else(of_container)
     }
 
     /// The secrets of that program.

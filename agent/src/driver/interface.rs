@@ -114,6 +114,11 @@ impl Drivers {
         }
     }
 
+    /// Whether the ports of a network namespace can be restricted.
+    pub(crate) fn is_routed(&self) -> bool {
+        self.process.networks.is_routed()
+    }
+
     pub(crate) fn for_order(&self, order: &TaskOrder) -> &dyn Driver {
         match order.is_container() {
             true => &self.oci,

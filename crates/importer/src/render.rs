@@ -211,10 +211,12 @@ impl Renderer<'_> {
                 "port" => it.host,
                 "servicePort" => it.service.filter(|_| it.service != it.container.or(it.host)),
                 "protocol" => it.is_udp.then_some("udp"),
-                "publish" => match it.publish.filter(|_| task.has_private_network()) {
-                    Some(Publish::Cluster) => Some("cluster"),
-                    Some(Publish::Loopback) => Some("loopback"),
-                    Some(Publish::Node) | None => None,
+                "publish" => match (it.publish, it.host) {
+                    (None, _) | (Some(Publish::Cluster), None) | (Some(Publish::Node), Some(_)) => None,
+                    (Some(Publish::Node), None) => Some("node"),
+                    (Some(_), _) if !task.has_private_network() => None,
+                    (Some(Publish::Cluster), Some(_)) => Some("cluster"),
+                    (Some(Publish::Loopback), _) => Some("loopback"),
                 },
             }
         });

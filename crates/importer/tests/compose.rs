@@ -37,6 +37,7 @@ fn keys_become_their_fields() {
             "preStop: {command: drain, args: [now]}",
         ),
         ("ports: ['81:80', '82:80']", "containerPort: 80, port: 82"),
+        ("ports: ['80']", "containerPort: 80}"),
         ("network_mode: none", "allowTo: [], allowFrom: []"),
         (
             "command: --admin-password=admin",
@@ -122,7 +123,7 @@ services:
     let expected = [
         "allowTo: [{workload: Service/api}]",
         "allowFrom: [{workload: Service/api}]",
-        "publish: cluster",
+        "containerPort: 5432}",
         "name: exporter",
         "restartPolicy: onFailure",
     ];

@@ -55,8 +55,8 @@ fn each_service_keeps_its_name_and_its_ports() {
         "{subdomain: peers, headless: [peers]}",
         "publishNotReady: true",
         "startOrder: ordered",
-        "5432, servicePort: 80, publish: cluster",
-        "5432, servicePort: 81, publish: cluster",
+        "5432, servicePort: 80}",
+        "5432, servicePort: 81}",
         "== sql-job.yaml",
         "sql:80",
     ];
@@ -76,8 +76,8 @@ fn a_port_is_no_more_open_than_its_service() {
     );
     assert_shows(
         &with_db(&[ranged]),
-        &["listen: 5432", "sourceRanges", "publish: cluster"],
-        &[],
+        &["listen: 5432", "sourceRanges"],
+        &["publish", " port: 5432"],
     );
     let internal = service(
         "db, annotations: {example.test/load-balancer-type: Internal}",
@@ -85,7 +85,7 @@ fn a_port_is_no_more_open_than_its_service() {
     );
     assert_shows(
         &with_db(&[internal]),
-        &["publish: cluster", "stays inside"],
+        &["containerPort: 5432}", "stays inside"],
         &["kind: Route"],
     );
     let node = service(
@@ -93,16 +93,14 @@ fn a_port_is_no_more_open_than_its_service() {
         "type: NodePort, ports: [{port: 5432, nodePort: 30432}]",
     );
     assert_shows(&with_db(&[node]), &["port: 30432}"], &["publish"]);
+    let dynamic = service("db", "type: NodePort, ports: [{port: 5432}]");
+    assert_shows(&with_db(&[dynamic]), &["5432, publish: node}"], &[]);
     let probed = workload(
         "Deployment",
         "a",
         ["", "", "livenessProbe: {tcpSocket: {port: 9}}"],
     );
-    assert_shows(
-        &from_stdin(probed),
-        &["containerPort: 9, publish: cluster"],
-        &[],
-    );
+    assert_shows(&from_stdin(probed), &["containerPort: 9}"], &[]);
 }
 
 #[test]

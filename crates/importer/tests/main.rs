@@ -336,8 +336,8 @@ fn a_protected_ingress_never_becomes_an_open_route() {
     }
     assert_shows(
         &from_ingresses(&[("/", ""), ("/admin", office)]),
-        &["such as /admin.php", "publish: cluster"],
-        &[],
+        &["such as /admin.php"],
+        &["publish: node"],
     );
     let canary = "~canary: true, ~canary-by-header: X-Beta, ~canary-weight: 5";
     let conversion = from_ingresses(&[("/", canary), ("/", office)]);

@@ -41,10 +41,6 @@ pub(crate) fn check_task(template: &Value, problems: &mut Vec<Problem>) {
             let message = "needs a container with a private network; for a fixed port on the node, set `port` instead";
             problems.push(problem(format!("/ports/{index}/containerPort"), message));
         }
-        if text(port, "/publish").is_some_and(|it| it != "node") && !has_private_network(template) {
-            let message = "needs a container with a private network: any other task binds its port on the node itself";
-            problems.push(problem(format!("/ports/{index}/publish"), message));
-        }
         let Some(name) = text(port, "/name").filter(|_| text(port, "/protocol") == Some("udp"))
         else {
             continue;

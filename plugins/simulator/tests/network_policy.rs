@@ -413,23 +413,23 @@ fn a_plan_covers_changed_ports_and_ignores_stopped_tasks() {
     let by_name = json!({"allowFrom": [{"workload": "Service/web", "ports": ["pg"]}]});
     for (port, network, expected) in [
         (
-            json!({"name": "sql", "containerPort": 5432, "publish": "cluster"}),
+            json!({"name": "sql", "containerPort": 5432}),
             &open,
             "198.51.100.1",
         ),
         (
-            json!({"name": "sql", "containerPort": 5433}),
+            json!({"name": "sql", "containerPort": 5433, "publish": "node"}),
             &open,
             "Service default/web",
         ),
         (
-            json!({"name": "sql", "containerPort": 5433, "servicePort": 5432}),
+            json!({"name": "sql", "containerPort": 5433, "servicePort": 5432, "publish": "node"}),
             &open,
             "",
         ),
         // The running task still calls that port `sql`.
         (
-            json!({"name": "pg", "containerPort": 5432}),
+            json!({"name": "pg", "containerPort": 5432, "publish": "node"}),
             &by_name,
             "198.51.100.1",
         ),

@@ -2,7 +2,7 @@
 //! Processes with cluster DNS get the same under a rootless agent.
 //!
 //! *Guarantees*: the agent holds a namespace until its ports are unpublished, so they never lead to
-//! the next owner of the address. A root agent that never had a container never runs `nft`.
+//! the next owner of the address. A root agent that never had a container has no such table.
 
 use std::collections::BTreeMap;
 use std::fs::{self, File};
@@ -65,6 +65,7 @@ impl Member {
 pub(crate) struct Networks {
     layout: Layout,
     host: Option<Ipv4Addr>,
+    has_proxy: bool,
     routed: Network,
     /// Present for a rootless agent that has a proxy, slirp4netns and nftables.
     router: Option<Router>,
@@ -85,6 +86,7 @@ impl Networks {
         Self {
             routed: Network::new(layout.root(), host, config.containers.subnet)
                 .within(namespace.unwrap_or_default()),
+            has_proxy: config.proxy.is_some(),
             router,
             isolation,
             layout,
@@ -95,7 +97,7 @@ impl Networks {
     }
 
     /// Whether new tasks get veth pairs and nftables rules.
-    fn is_routed(&self) -> bool {
+    pub(crate) fn is_routed(&self) -> bool {
         geteuid().is_root() || self.router.is_some()
     }
 
@@ -125,9 +127,8 @@ impl Networks {
         if let Some(network) = &mut member.network {
             network.published.ports = mappings(order);
         }
-        if (member.is_standalone() || member.network.is_none())
-            && mappings(order).iter().any(|it| !it.scope.is_public())
-        {
+        let mut asked = order.template.ports.iter().filter_map(|it| it.publish);
+        if member.is_standalone() && asked.any(|it| it != Publish::Node) {
             return Err(io::Error::other(
                 "`publish` cannot be enforced here; install nftables and restart the agent",
             ));
@@ -242,7 +243,7 @@ impl Networks {
         let of_proxy = published
             .ports
             .iter()
-            .filter(|it| self.router.is_some() || !it.scope.is_public());
+            .filter(|it| self.router.is_some() || self.has_proxy && !it.scope.is_public());
         let of_proxy = Vec::from_iter(of_proxy.map(|it| it.host));
         self.routed
             .publish(task.0, published)
@@ -341,9 +342,17 @@ impl Networks {
     pub(super) fn adopt(&self, running: &[SpecRecord]) -> io::Result<()> {
         let (mut routed, mut standalone) = (BTreeMap::new(), Vec::new());
         for spec in running {
-            let (task, Some(network)) = (spec.order.task, &spec.network) else {
+            let (task, Some(mut network)) = (spec.order.task, spec.network.clone()) else {
                 continue;
             };
+            // The agent that wrote the record may have had another default scope.
+            let current = mappings(&spec.order);
+            for port in &mut network.published.ports {
+                let same = current
+                    .iter()
+                    .find(|it| (it.is_udp, it.host) == (port.is_udp, port.host));
+                port.scope = same.map_or(port.scope, |it| it.scope);
+            }
             let reopen = |handle: &Handle| {
                 let (is_pipe, path) = (
                     *handle == Handle::Slirp,
@@ -402,6 +411,7 @@ pub(crate) fn remove_firewall(layout: &Layout) {
     }
     kelson_agent_proxy::TunnelKeeper::remove_leftover(layout.root());
     kelson_agent_proxy::remove_policy_table(layout.root());
+    kelson_agent_proxy::remove_port_filter(layout.root());
     if let Err(error) = kelson_agent_vip::remove(layout.root()) {
         tracing::warn!(%error, "cannot delete the rules of virtual IPs");
     }
@@ -420,10 +430,10 @@ fn mappings(order: &TaskOrder) -> Vec<PortMapping> {
             is_udp: port.protocol == Some(Protocol::Udp),
             host: *order.ports.get(&port.name)?,
             container: *bound.get(&port.name)?,
-            scope: match port.publish {
-                None | Some(Publish::Node) => PortScope::Node,
-                Some(Publish::Cluster) => PortScope::Cluster,
-                Some(Publish::Loopback) => PortScope::Loopback,
+            scope: match port.scope() {
+                Publish::Node => PortScope::Node,
+                Publish::Cluster => PortScope::Cluster,
+                Publish::Loopback => PortScope::Loopback,
             },
         })
     });

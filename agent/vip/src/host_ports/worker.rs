@@ -1,7 +1,7 @@
 //! The loop that follows the port mappings and the cluster's nodes.
 //!
 //! *Guarantees*: the mappings are read only after a change. A root agent gets the table of nodes
-//! with its first restricted port. A failure is reported as a problem and retried every [`PERIOD`].
+//! with its first container. A failure is reported as a problem and retried every [`PERIOD`].
 
 use std::collections::BTreeSet;
 use std::io;
@@ -41,7 +41,6 @@ pub(super) struct Worker {
     mappings: Option<Vec<(Ipv4Addr, PortMapping)>>,
     /// It also announces changes of the mappings.
     filter: Option<NodeFilter>,
-    needs_nodes: bool,
     /// Only for a rootless agent.
     listeners: Option<Listeners>,
 }
@@ -57,7 +56,6 @@ impl Worker {
             have_nodes_changed: true,
             mappings: None,
             filter: None,
-            needs_nodes: false,
             listeners: None,
         }
     }
@@ -102,8 +100,7 @@ impl Worker {
                     return;
                 }
                 Some(Request::Remove(_done)) => {
-                    drop(self.filter);
-                    if self.needs_nodes
+                    if self.filter.take().is_some()
                         && self.listeners.is_none()
                         && let Err(error) =
                             block_in_place(|| NodeFilter::remove(&self.settings.data_dir))
@@ -134,15 +131,7 @@ impl Worker {
                     .map_err(io::Error::other)?,
             ),
         };
-        if filter.take_mapping_change() {
-            self.mappings = None;
-        }
-        let mappings = match &mut self.mappings {
-            Some(mappings) => mappings,
-            none => none.insert(router.enter(|| HostPorts::of_agent(data_dir))??),
-        };
-        self.needs_nodes |= mappings.iter().any(|it| !it.1.scope.is_public());
-        let has_new_nodes = self.needs_nodes && std::mem::take(&mut self.have_nodes_changed);
+        let has_new_nodes = std::mem::take(&mut self.have_nodes_changed);
         if has_new_nodes {
             let network = self.catalog.network();
             let nodes = network.nodes().filter_map(|it| ipv4(it.address)).collect();
@@ -150,13 +139,20 @@ impl Worker {
                 .send_if_modified(|it| std::mem::replace(it, nodes) != *it);
         }
         if router.is_host() {
-            if has_new_nodes || self.needs_nodes && !filter.is_intact() {
+            if has_new_nodes || !filter.is_intact() {
                 filter
                     .apply(&self.nodes.borrow())
                     .map_err(io::Error::other)?;
             }
             return Ok(Failures::new());
         }
+        if filter.take_mapping_change() {
+            self.mappings = None;
+        }
+        let mappings = match &mut self.mappings {
+            Some(mappings) => mappings,
+            none => none.insert(router.enter(|| HostPorts::of_agent(data_dir))??),
+        };
         let listeners = match &mut self.listeners {
             Some(listeners) => listeners,
             none => none.insert(Listeners::new(

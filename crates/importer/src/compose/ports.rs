@@ -66,10 +66,19 @@ fn add(
     }
     let address = parts.next().unwrap_or_default().trim_matches(['[', ']']);
     let is = |test: fn(&IpAddr) -> bool| address.parse().is_ok_and(|it| test(&it));
-    let publish = Some(if !is_published {
-        Publish::Cluster
+    let publish = if !is_published {
+        Some(Publish::Cluster)
     } else if is(IpAddr::is_loopback) {
-        Publish::Loopback
+        Some(Publish::Loopback)
+    } else if hosts.is_empty() {
+        app.note(
+            node,
+            &format!(
+                "only the cluster reaches a dynamic host port of {}; `publish: node` opens it",
+                workload.name
+            ),
+        );
+        None
     } else {
         if !address.is_empty() && !is(IpAddr::is_unspecified) {
             let reason = format!(
@@ -77,8 +86,8 @@ fn add(
             );
             app.hold(&workload.namespace, &workload.name, node, &reason);
         }
-        Publish::Node
-    });
+        Some(Publish::Node)
+    };
     let (task, name, is_udp) = (
         &mut workload.main,
         node.get("name").text().unwrap_or_default(),
@@ -90,7 +99,10 @@ fn add(
             it.container == container && it.is_udp == is_udp && (it.host == host || !is_published)
         };
         if let Some(port) = task.ports.iter_mut().find(is_same) {
-            port.publish = port.publish.max(publish);
+            port.publish = match is_published {
+                true => publish.max(port.publish.filter(|it| *it != Publish::Cluster)),
+                false => port.publish,
+            };
         } else {
             task.add_port(Port {
                 name: name.clone(),

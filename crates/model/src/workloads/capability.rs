@@ -5,7 +5,7 @@
 
 use crate::interpolation::references;
 use crate::placement::Constraint;
-use crate::template::{DependencyClient, DnsMode, Run, TaskTemplate, Variable};
+use crate::template::{DependencyClient, DnsMode, Publish, Run, TaskTemplate, Variable};
 
 /// A feature that not every agent has.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -106,6 +106,13 @@ impl Capability {
         fix: "upgrade the agents",
     };
 
+    /// Filters on the ports that tasks bind in the node's network.
+    pub const PORT_FILTER: Self = Self {
+        attribute: "capability.template-v5.ports",
+        feature: "`publish: cluster` or `loopback` for a task in the node's network",
+        fix: "install nftables on a node, and upgrade its agent and run it as root",
+    };
+
     /// Every capability. Simulated agents advertise all of them.
     pub const ALL: &[Self] = &[
         Self::TEMPLATE_V3,
@@ -120,6 +127,7 @@ impl Capability {
         Self::TASK_NETWORK,
         Self::ENFORCED_SIZES,
         Self::TEMPLATE_V5,
+        Self::PORT_FILTER,
     ];
 
     /// The capability of a package manager.
@@ -162,6 +170,14 @@ impl Capability {
             .iter()
             .any(|it| template.shares_number(it))
             .then_some(Self::TEMPLATE_V4)
+    }
+
+    /// What a task in the node's network needs if it asks for a restricted port. The default scope
+    /// needs nothing: a node that cannot enforce it reports that.
+    pub fn for_port_filter(template: &TaskTemplate) -> Option<Self> {
+        let mut asked = template.ports.iter().filter_map(|it| it.publish);
+        (!template.has_private_network() && asked.any(|it| it != Publish::Node))
+            .then_some(Self::PORT_FILTER)
     }
 
     /// What `${NAME:url}` and variables that are composed with a secret need.

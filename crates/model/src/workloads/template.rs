@@ -109,13 +109,13 @@ pub struct Port {
     /// The port at the service's virtual IPs; see [`Port::virtual_port`].
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub service_port: Option<u16>,
-    /// Who is accepted at the host port. Defaults to anyone.
+    /// Who is accepted at the host port; see [`Port::scope`].
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub publish: Option<Publish>,
 }
 
 /// Who is accepted at a host port.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub enum Publish {
     /// The cluster's nodes and tasks.
@@ -123,11 +123,16 @@ pub enum Publish {
     /// Those, and clients of 127.0.0.1 on the task's node.
     Loopback,
     /// Any client that reaches the node.
-    #[default]
     Node,
 }
 
 impl Port {
+    /// Who is accepted at the host port. By default, only a fixed one is open to every host.
+    pub fn scope(&self) -> Publish {
+        let default = self.port.map_or(Publish::Cluster, |_| Publish::Node);
+        self.publish.unwrap_or(default)
+    }
+
     /// The port at the service's virtual IPs. A port without any fixed number has none.
     pub fn virtual_port(&self) -> Option<u16> {
         self.service_port.or(self.container_port).or(self.port)

@@ -108,6 +108,7 @@ impl<'a> TemplateReader<'a> {
             let driver = template.as_ref().ok().and_then(Capability::for_driver);
             let resolver = template.as_ref().ok().and_then(Capability::for_resolver);
             let network = template.as_ref().ok().and_then(Capability::for_network);
+            let filter = template.as_ref().ok().and_then(Capability::for_port_filter);
             let storage = (self.version >= SHARED_VOLUMES_SINCE
                 && template
                     .iter()
@@ -123,6 +124,7 @@ impl<'a> TemplateReader<'a> {
                 .chain(resolver)
                 .chain(interpolation.filter(|_| self.version >= 4))
                 .chain(storage)
+                .chain(filter.filter(|_| self.version >= 5))
                 .chain(network.filter(|_| self.version >= TASK_NETWORK_SINCE))
                 .chain(template.iter().flat_map(Capability::for_dependencies))
                 .collect();

@@ -5,6 +5,7 @@ use kelson_http_client::HttpClient;
 use tokio::net::TcpStream;
 
 use super::player::Player;
+use crate::lab::Host;
 
 const MAX_METRICS_BYTES: usize = 64 << 20;
 
@@ -19,7 +20,7 @@ impl Player<'_> {
         for task in self.run.cluster.live_tasks().await? {
             let port = task.ports.get(&endpoint.port);
             if let (true, Some(host), Some(port)) = (task.workload == key, &task.address, port) {
-                let scraped = scrape((host, *port), &endpoint.path).await;
+                let scraped = scrape(&self.lab.client, (host, *port), &endpoint.path).await;
                 scraped.with_context(|| format!("the metrics of {}", task.name))?;
                 servers += 1;
             }
@@ -29,9 +30,11 @@ impl Player<'_> {
     }
 }
 
-async fn scrape((host, port): (&str, u16), path: &str) -> Result<()> {
+async fn scrape(from: &Host, (host, port): (&str, u16), path: &str) -> Result<()> {
     let request = http::Request::get(path).header(http::header::HOST, format!("{host}:{port}"));
-    let client = HttpClient::lenient(TcpStream::connect((host, port)).await?);
+    let stream = from.connect(host, port)?;
+    stream.set_nonblocking(true)?;
+    let client = HttpClient::lenient(TcpStream::from_std(stream)?);
     let response = client
         .fetch(request.body(Vec::new().into())?, MAX_METRICS_BYTES)
         .await?;

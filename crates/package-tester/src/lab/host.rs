@@ -3,12 +3,15 @@
 use std::ffi::OsString;
 use std::fs::{self, File};
 use std::io::{BufRead as _, BufReader, Write as _};
+use std::net::TcpStream;
+use std::os::fd::AsFd as _;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result, ensure};
 use rustix::ioctl::{Opcode, Setter, ioctl, opcode};
+use rustix::thread::{LinkNameSpaceType, move_into_link_name_space};
 
 use crate::cluster::POLL_INTERVAL;
 
@@ -241,6 +244,22 @@ impl Host {
         let mut shell = self.command("nsenter");
         shell.args(enter.split(' ')).env("HOME", "/run/disk/home");
         output(shell.args(["sh", "-ec", script]))
+    }
+
+    /// Opens a connection from it. A task's dynamic port admits only the cluster's nodes.
+    pub fn connect(&self, address: &str, port: u16) -> Result<TcpStream> {
+        let (namespace, target) = (format!("/proc/{}/ns/net", self.pid()), address.parse()?);
+        let connecting = std::thread::spawn(move || {
+            let network = Some(LinkNameSpaceType::Network);
+            move_into_link_name_space(File::open(namespace)?.as_fd(), network)?;
+            let target = std::net::SocketAddr::new(target, port);
+            TcpStream::connect_timeout(&target, Duration::from_secs(10))
+        });
+        let connected = connecting
+            .join()
+            .ok()
+            .context("the connecting thread panicked")?;
+        connected.with_context(|| format!("{} cannot connect to {address}:{port}", self.name))
     }
 
     fn halt(&mut self) -> Result<()> {

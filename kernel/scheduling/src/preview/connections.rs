@@ -255,7 +255,7 @@ fn closure(
     match templates.flat_map(|it| &it.ports).find(is_same) {
         None => Some("the change removes or renumbers the port"),
         Some(_) if is_inside => None,
-        Some(new) if new.publish.unwrap_or_default() != Publish::Node => {
+        Some(new) if new.scope() != Publish::Node => {
             Some("the port is no longer published outside the cluster")
         }
         Some(new) => new

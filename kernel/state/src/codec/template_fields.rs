@@ -3,6 +3,7 @@
 //! The fields of version 2 are listed here, because they have schema defaults and count only when
 //! set to another value. Later ones are in [`kelson_model::template_fields`].
 
+use kelson_model::capability::Capability;
 use kelson_model::secret::SECRET_REF;
 use kelson_model::template::TaskTemplate;
 use kelson_model::template_reader::TemplateReader;
@@ -31,6 +32,8 @@ pub(super) fn newer_field<'a>(
             .is_ok_and(|it| it.has_nested_or_unmounted_volume());
         let later =
             later.chain(is_nested.then_some(("a volume without a path, or with a nested path", 4)));
+        let filter = template.as_ref().ok().and_then(Capability::for_port_filter);
+        let later = later.chain(filter.map(|_| ("`publish` in the node's network", 5)));
         let second = template
             .ok()
             .and_then(|it| of_version_2(&it, spec.pointer(&place)?));
