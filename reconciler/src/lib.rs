@@ -22,6 +22,7 @@
 //! commits, diffs and plans for the HTTP API.
 
 mod apply;
+mod baseline;
 pub mod browse;
 /// The kernel client.
 pub mod client;
@@ -65,7 +66,7 @@ pub use load::kinds::compile_kinds;
 pub use load::validator::{Problem, SchemaOnly, UnusableSecret, Validator, change_baseline};
 pub use observed::mirror::{Changes, MIRRORED, Mirror};
 pub use observed::rows::RowError;
-pub use packages::{CompareOptions, InstancePath};
+pub use packages::{CompareOptions, ImmutableOption, InstancePath};
 pub use planning::{Lineage, PlanInputs, plan_revision};
 pub use sync::event_loop::run_reconciler;
 pub use sync::fetcher::FetchEnd;

@@ -1,22 +1,28 @@
-//! Finds the updates of a plan that change immutable options of installed packages.
+//! Detects changes to the immutable options of installed packages.
 //!
-//! The package manager owns the format and depends on this crate, so the host supplies the
-//! comparison.
+//! The package manager owns the format and depends on this crate, so the host supplies the options.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use kelson_model::id::Revision;
-use kelson_model::object::ObjectKey;
-use kelson_model::source::SourceRecord;
-use kelson_reconciler_core::plan::{ImmutableChange, Plan, StepKind};
+use kelson_model::text::truncate;
+use kelson_reconciler_core::manifest::{LoadedObject, is_within};
 
-use crate::observed::mirror::Mirror;
-use crate::source::{GitSource, ManifestSource};
-use crate::sync::retry::{PassError, blocking};
+use crate::source::ManifestSource;
 
-/// Lists the immutable options of an instance that differ between an old and a new commit.
-pub type CompareOptions = fn(&InstancePath, [Arc<dyn ManifestSource>; 2]) -> Vec<String>;
+/// Maximum length of a value in a message.
+const MAX_VALUE_LENGTH: usize = 100;
+
+/// Lists the immutable options of an instance, given an old and a new commit.
+pub type CompareOptions = fn(&InstancePath, [Arc<dyn ManifestSource>; 2]) -> Vec<ImmutableOption>;
+
+/// An immutable option of an instance.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct ImmutableOption {
+    /// Its name, which is also that of its variable.
+    pub name: String,
+    /// The old and new value, if the instance's own overlay or profile changes it.
+    pub change: Option<[String; 2]>,
+}
 
 /// The location of an installed package: `DIRECTORY/packages/NAME/`.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
@@ -44,60 +50,47 @@ impl InstancePath {
     }
 }
 
-/// Checks the plans of one sync loop.
-pub(crate) struct OptionGuard {
-    git: Arc<GitSource>,
-    compare: CompareOptions,
-}
-
-impl OptionGuard {
-    pub(crate) fn new(git: Arc<GitSource>, compare: CompareOptions) -> Self {
-        Self { git, compare }
-    }
-
-    /// Compares a new revision with those that its updated objects were accepted from. The source's
-    /// applied revision is no baseline: an error may have kept its options from being deployed.
-    pub(crate) async fn changes(
-        &self,
-        (revision, plan): (&Revision, &Plan),
-        record: &SourceRecord,
-        mirror: &Mirror,
-    ) -> Result<Vec<ImmutableChange>, PassError> {
-        let mut updated: BTreeMap<(InstancePath, Revision), Vec<ObjectKey>> = BTreeMap::new();
-        for step in plan
-            .all_steps()
-            .filter(|it| it.kind == StepKind::Update && !it.is_drift)
-        {
-            let instance = step
-                .origin
-                .as_ref()
-                .and_then(|it| InstancePath::containing(&it.file));
-            let live = mirror.objects().get(&step.object);
-            if let Some(baseline) = instance.zip(live.and_then(|it| it.revision.clone())) {
-                updated
-                    .entry(baseline)
-                    .or_default()
-                    .push(step.object.clone());
-            }
-        }
-        // Later waves need no second confirmation.
-        if updated.is_empty() || record.applied.as_ref() == Some(revision) {
-            return Ok(Vec::new());
-        }
-        let (git, compare, revision) = (Arc::clone(&self.git), self.compare, revision.clone());
-        blocking(move || {
-            let files = |it| Arc::new(git.at(it)) as Arc<dyn ManifestSource>;
-            let mut changes = Vec::new();
-            for ((instance, accepted), objects) in updated {
-                for option in compare(&instance, [accepted, revision.clone()].map(files)) {
-                    changes.extend(objects.iter().map(|object| ImmutableChange {
-                        object: object.clone(),
-                        option: format!("\"{option}\" in {}", instance.overlay()),
-                    }));
-                }
-            }
-            changes
+/// Describes how an update changes an option: in the instance, in an outer overlay, or with a patch
+/// of a field that has the option's value.
+pub(crate) fn changed_option(
+    instance: &InstancePath,
+    option: &ImmutableOption,
+    old: Option<&LoadedObject>,
+    new: &LoadedObject,
+) -> Option<String> {
+    let name = &option.name;
+    let values = |from: &str, to: &str| {
+        let [from, to] = [from, to].map(|it| truncate(it, MAX_VALUE_LENGTH));
+        format!("changes from {from} to {to}")
+    };
+    let vendored = format!("{}packages/{}", instance.directory, instance.name);
+    let is_outer = |file: &str| file != instance.overlay() && !is_within(file, &vendored);
+    let overridden = || {
+        let ((from, old_file), (to, new_file)) = old?.variable(name).zip(new.variable(name))?;
+        let file = [new_file, old_file].into_iter().find(|it| is_outer(it))?;
+        (from != to).then(|| format!("{} in {file}", values(from, to)))
+    };
+    // A field that takes the option in one version, and a value of the user's in the other.
+    let patched = |plain: &LoadedObject, other: &LoadedObject| {
+        let (uses, remaining) = (plain.uses_of(name), other.uses_of(name));
+        let document = other.document();
+        let mut lost = uses.iter().filter(|_| remaining.len() < uses.len());
+        lost.find_map(|(pointer, value)| {
+            let (file, written) = (other.origin_of(pointer).file, document.pointer(pointer));
+            let is_patch = match written {
+                Some(_) => !is_within(&file, &vendored),
+                None => plain.has_same_base(other),
+            };
+            (is_patch && written != Some(value))
+                .then(|| format!("a patch changes {pointer} of {}", new.desired.key))
         })
-        .await
-    }
+    };
+    let how = (option.change.as_ref().map(|[from, to]| values(from, to)))
+        .or_else(overridden)
+        .or_else(|| patched(old?, new))
+        .or_else(|| patched(new, old?))?;
+    Some(format!(
+        "the option \"{name}\" of {} is immutable, but {how}, which can lose data",
+        instance.name
+    ))
 }

@@ -9,7 +9,7 @@ use kelson_model::time::WallTime;
 use kelson_reconciler_core::manifest::Kinds;
 use kelson_reconciler_core::observed::ObservedObject;
 use kelson_reconciler_core::plan::{
-    Comparison, ImmutableChange, Plan, PlanContext, Reservation, SourceControls, apply_gates, plan,
+    Baseline, Comparison, Plan, PlanContext, Reservation, SourceControls, apply_gates, plan,
     release,
 };
 use kelson_reconciler_core::window::closed;
@@ -42,8 +42,8 @@ pub struct PlanInputs<'a> {
     pub earlier: &'a [String],
     /// The objects that are kept for other sources.
     pub reservations: &'a [Reservation],
-    /// The immutable package options that the revision changes.
-    pub immutable_changes: &'a [ImmutableChange],
+    /// The comparison with earlier manifests, if one was made.
+    pub baseline: Option<&'a Baseline>,
     /// The window over which the prune guard counts deletions.
     pub prune_window: Millis,
     /// The time for evaluating the prune window, sync windows and overrides.
@@ -106,7 +106,7 @@ pub fn plan_revision(
             is_reselected: revision == record.applied.as_ref()
                 && record.pin(now).is_some()
                 && has_new_selection(record, mirror),
-            immutable_changes: inputs.immutable_changes,
+            baseline: inputs.baseline,
         },
     };
     compared.update(loaded, mirror.objects(), context);

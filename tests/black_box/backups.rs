@@ -55,8 +55,11 @@ impl Site {
     }
 
     fn set_backup(&self, fields: &str) -> Result<()> {
-        self.repo
-            .commit_file("kelson/db.yaml", DB.replace("BACKUP", fields), "backup")?;
+        let manifest = DB.replace("BACKUP", fields);
+        let commit = self
+            .repo
+            .commit_file("kelson/db.yaml", manifest, "backup")?;
+        self.dev.cli().confirm_if_destructive(&commit)?;
         self.dev.ok(&["wait", "db", "--revision", "HEAD"]).map(drop)
     }
 

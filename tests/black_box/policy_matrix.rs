@@ -82,7 +82,9 @@ impl Policy {
             });
             cluster.write("Service", namespace, name, &spec)?;
         }
-        cluster.settle(&cluster.repo.commit("change the policy")?)
+        let commit = cluster.repo.commit("change the policy")?;
+        cluster.cli.confirm_if_destructive(&commit)?;
+        cluster.settle(&commit)
     }
 }
 

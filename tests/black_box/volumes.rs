@@ -54,7 +54,8 @@ fn what_a_task_has_written_is_there_after_its_end_an_update_a_restart_and_a_remo
 
     cluster.commit("web", &service("web"));
     cluster.repo.remove("kelson/db.yaml").unwrap();
-    cluster.repo.commit("db is not wanted any more").unwrap();
+    let removal = cluster.repo.commit("db is not wanted any more").unwrap();
+    assert!(cluster.dev.cli().confirm_if_destructive(&removal).unwrap());
     let is_orphan = |cli: &Cli| {
         let list = cli.json(&["volumes", "-n", "shop"])?;
         Ok(match text(&list, "/items/0/orphanedAt") {

@@ -51,7 +51,7 @@ pub use error::{Cause, Error, Field};
 pub use format::{
     Connection, Dependency, Generator, PackageSpec, Requirement, SecretSpec, UpgradeRule,
 };
-pub use immutable::{changed_immutable_options, immutable_option_warnings};
+pub use immutable::immutable_options;
 pub use install::{InstallRequest, install};
 pub use instance::{Instance, Record};
 pub use lint::{LintReport, lint};

@@ -82,6 +82,11 @@ pub fn plan_lines(plan: &Plan, texts: &FileContents) -> Vec<Line> {
             &format!("{}  {}", kept.object, kept.message),
         ));
     }
+    // A hold names only the first effects.
+    let is_named = |text: &str| plan.holds.iter().any(|it| it.message.contains(text));
+    for effect in plan.effects.iter().filter(|it| !is_named(&it.message)) {
+        lines.push(line(Mark::Held, &effect.message));
+    }
     for held in &plan.holds {
         lines.push(line(Mark::Held, &format!("held: {}", held.message)));
         if let Some(confirm) = &held.confirm {

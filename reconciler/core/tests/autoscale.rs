@@ -42,7 +42,7 @@ fn the_field_has_no_default_and_yields_to_one_of_the_kind() {
 }
 
 #[test]
-fn a_plan_warns_if_the_count_field_takes_effect_again_or_changes_in_vain() {
+fn a_plan_warns_if_the_count_field_changes_in_vain() {
     let kinds = kinds(&json!({"workers": {"type": "integer", "default": 1}}));
     let load = |spec: &str| {
         let text =
@@ -65,7 +65,6 @@ fn a_plan_warns_if_the_count_field_takes_effect_again_or_changes_in_vain() {
                 .map(|it| it.message),
         )
     };
-    assert!(warnings("{}").contains("its count becomes 1"));
     assert!(
         warnings("{workers: 3, autoscale: {max: 9, cpu: 70%}}")
             .contains("spec.workers has no effect")

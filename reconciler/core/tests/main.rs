@@ -2,6 +2,7 @@
 
 mod autoscale;
 mod drift;
+mod effects;
 mod fixing;
 mod golden;
 mod history;

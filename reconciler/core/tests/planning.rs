@@ -340,7 +340,7 @@ fn each_hold_of_a_revision_is_released_by_itself() {
             .map(|held| held.reason.to_string())
             .collect()
     };
-    assert_eq!(reasons(&all), ["ForcePush", "PruneGuard", "PruneConfirm"]);
+    assert_eq!(reasons(&all), ["ForcePush", "PruneGuard"]);
     assert_eq!(all.held, all.holds.first().cloned());
     for held in &all.holds {
         let command = format!("kelson confirm {} --hold {}", revision('b'), held.reason);
@@ -348,7 +348,7 @@ fn each_hold_of_a_revision_is_released_by_itself() {
     }
     let word = |n: usize| release(&all.holds[n]);
     let history = plan_in(&loaded, &observed, &[word(0)], true);
-    assert_eq!(reasons(&history), ["PruneGuard", "PruneConfirm"]);
+    assert_eq!(reasons(&history), ["PruneGuard"]);
     assert!(
         history.is_blocked,
         "a word for the history is none for the deletions"
@@ -356,13 +356,13 @@ fn each_hold_of_a_revision_is_released_by_itself() {
     let guard = plan_in(&loaded, &observed, &[word(1)], true);
     assert!(guard.is_blocked, "nor the other way round");
     let both = plan_in(&loaded, &observed, &[word(0), word(1)], true);
-    assert_eq!(reasons(&both), ["PruneConfirm"]);
+    assert_eq!(both.holds, []);
     assert!(!both.is_blocked);
     assert_eq!(
         deletions(&both),
         [
             ("a", None),
-            ("ask", Some("PruneConfirm")),
+            ("ask", None),
             ("b", None),
             ("c", None),
             ("d", None)

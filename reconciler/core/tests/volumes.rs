@@ -1,7 +1,7 @@
 //! What a plan says of volumes that it leaves behind.
 #![expect(clippy::unwrap_used, clippy::indexing_slicing, reason = "tests")]
 
-use crate::support::plans::plan_in;
+use crate::support::plans::plan_with;
 use crate::support::{accepted_all, load_with};
 use kelson_model::code::Code;
 use kelson_model::declared::Tenancy;
@@ -10,7 +10,7 @@ use kelson_model::source::Fault;
 use kelson_reconciler_core::manifest::{
     Kinds, ParseCache, check_backups, check_host_access, check_volumes, commit_warnings,
 };
-use kelson_reconciler_core::plan::orphaned_volumes;
+use kelson_reconciler_core::plan::detached_volumes;
 use serde_json::json;
 
 /// A kind whose templates are in a list.
@@ -41,7 +41,7 @@ fn warnings(before: &str, after: &str) -> Vec<Fault> {
         loaded
     };
     let (observed, loaded) = (accepted_all(&load(before)), load(after));
-    let plan = plan_in(&loaded, &observed, &[], false);
+    let plan = plan_with(&loaded, &observed, &kinds, &[]);
     assert!(plan.has_changes());
     let status = json!({
         "object": {"kind": "Store", "namespace": "shop", "name": "db"}, "volume": "data", "slot": 0,
@@ -52,7 +52,7 @@ fn warnings(before: &str, after: &str) -> Vec<Fault> {
         [serde_json::from_value(status).unwrap()],
         kelson_model::time::WallTime(3 * 3_600_000),
     );
-    orphaned_volumes(&plan, &loaded, &observed, &kinds, Some((&backups, now)))
+    detached_volumes(&plan, &loaded, Some((&backups, now)))
 }
 
 /// A manifest with these parts, each with its name and that of its volume, if it has one.

@@ -134,6 +134,7 @@ impl DryRun {
             scope: None,
             location: &self.location,
             checker: &self.checker,
+            compare_options: kelson_package_manager::immutable_options,
             now: self.now,
         }
     }

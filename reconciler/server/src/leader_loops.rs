@@ -52,7 +52,7 @@ pub(super) fn hooks(
     ReconcilerHooks {
         validator: Arc::new(FrameworkValidator::new(member.clone())),
         images: Arc::new(super::image_port::MemberImages(member.clone())),
-        compare_options: kelson_package_manager::changed_immutable_options,
+        compare_options: kelson_package_manager::immutable_options,
         on_note: Arc::new(warn),
         on_heartbeat: Arc::new(move |doing, limit| watchdog.working(doing, limit)),
         ..ReconcilerHooks::default()

@@ -98,6 +98,8 @@ impl NamespaceScope {
         plan.steps.retain(|it| self.has(&it.object));
         plan.later.retain(|it| self.has(&it.object));
         plan.report.retain(|it| self.has(&it.object));
+        plan.effects
+            .retain(|it| it.object.as_ref().is_none_or(|key| self.has(key)));
         for held in plan.held.iter_mut().chain(&mut plan.holds) {
             held.objects.retain(|it| self.has(it));
         }

@@ -5,7 +5,7 @@ use kelson_model::report::{API_VERSION, Validation};
 use kelson_model::source::SourceRecord;
 use kelson_model::time::WallTime;
 use kelson_reconciler_core::manifest::{Kinds, object_warnings, sort_and_truncate};
-use kelson_reconciler_core::plan::{Comparison, Plan, Reservation};
+use kelson_reconciler_core::plan::{Baseline, Comparison, Plan, Reservation};
 
 use crate::load::desired::DesiredState;
 use crate::observed::mirror::Mirror;
@@ -45,10 +45,10 @@ pub fn plan_source(
     lineage: Lineage,
     now: WallTime,
 ) -> Plan {
-    plan_reserving(desired, mirror, record, kinds, lineage, now, &[])
+    plan_reserving(desired, mirror, record, kinds, lineage, now, (&[], None))
 }
 
-/// Like [`plan_source`], but keeps the reserved objects.
+/// Like [`plan_source`], but keeps the reserved objects and uses a baseline.
 pub(super) fn plan_reserving(
     desired: &DesiredState,
     mirror: &Mirror,
@@ -56,14 +56,14 @@ pub(super) fn plan_reserving(
     kinds: Option<&Kinds>,
     lineage: Lineage,
     now: WallTime,
-    reservations: &[Reservation],
+    (reservations, baseline): (&[Reservation], Option<&Baseline>),
 ) -> Plan {
     let inputs = PlanInputs {
         record,
         kinds,
         lineage,
         earlier: &[],
-        immutable_changes: &[],
+        baseline,
         reservations,
         prune_window: record.prune_window.unwrap_or(prune_guard::DEFAULT_WINDOW),
         now,

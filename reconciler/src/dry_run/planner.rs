@@ -8,10 +8,11 @@ use kelson_model::id::Digest;
 use kelson_model::namespace::NAMESPACE;
 use kelson_model::object::{DesiredObject, ObjectKey};
 use kelson_model::preview::PlanRequest;
+use kelson_model::reason::HoldReason;
 use kelson_model::source::SourceRecord;
 use kelson_model::time::WallTime;
 use kelson_reconciler_core::manifest::{FRAMEWORK, Kinds};
-use kelson_reconciler_core::plan::{Plan, Reservation, StepKind};
+use kelson_reconciler_core::plan::{Baseline, Plan, Reservation, StepKind};
 
 use super::checker::ManifestChecker;
 use super::declarations::PlannedDeclaration;
@@ -19,15 +20,17 @@ use super::error::PlanError;
 use super::images::{Lookup, Resolutions, pin};
 use super::namespace_scope::NamespaceScope;
 use super::source_name::{SourceNameError, resolve_source};
+use crate::baseline::{Baselines, Candidate};
 use crate::dry_run::framework_changes::PredictedSource;
-use crate::dry_run::offline::{plan_reserving, plan_source};
+use crate::dry_run::offline::plan_reserving;
 use crate::load::desired::{DesiredState, LoadOptions};
 use crate::move_detection::{Deletions, Inventory, Selection};
 use crate::observed::mirror::Mirror;
+use crate::packages::CompareOptions;
 use crate::planning::Lineage;
 use crate::source::{
     Artifact, GitSource, ManifestLocation, ManifestSource, SourceError, Tip, open_repository,
-    skipped_files,
+    open_within, skipped_files,
 };
 
 /// The inputs of a dry run. Its methods block on git and on the sandbox.
@@ -40,6 +43,8 @@ pub struct Planner<'a> {
     pub location: &'a ManifestLocation,
     /// Validates them.
     pub checker: &'a ManifestChecker,
+    /// Lists the immutable options of installed packages.
+    pub compare_options: CompareOptions,
     /// The time at which overrides and sync windows are evaluated.
     pub now: WallTime,
 }
@@ -135,7 +140,8 @@ impl Planner<'_> {
         let mirror = declared.as_ref().map_or(self.live, |it| &it.rows).clone();
         let mut reading = mirror.load_options(&record.name).unwrap_or_default();
         reading.overlay = self.location.overlay.clone().or(reading.overlay);
-        let is_plain = reading.overlay.is_none();
+        let overlay = reading.overlay.clone();
+        let is_plain = overlay.is_none();
         if let Some(scope) = self.scope {
             if options.is_saved {
                 return Err(PlanError::ScopedSave);
@@ -158,22 +164,38 @@ impl Planner<'_> {
             Ok(true) => Lineage::Rewritten,
             Ok(false) | Err(_) => Lineage::FastForward,
         };
-        let plan_by =
-            |rows: &Mirror| plan_source(&desired, rows, &record, Some(&kinds), lineage, self.now);
-        let plan = if let Some(scope) = self.scope {
-            scope.plan((&desired.loaded, record.name.as_str()), &mirror, plan_by)
-        } else {
-            let plan = plan_by(&mirror);
-            let rows = with_claims(&plan, &record, &mirror, &location, self);
-            let reserved =
-                reservations(&plan, &record, &desired, &mirror, &location, &*files, self);
-            if rows.is_none() && reserved.is_empty() {
-                plan
-            } else {
-                let (rows, kinds) = (rows.as_ref().unwrap_or(&mirror), Some(&kinds));
-                plan_reserving(&desired, rows, &record, kinds, lineage, self.now, &reserved)
+        let plan_by = |rows: &Mirror, known: (&[Reservation], Option<&Baseline>)| {
+            let kinds = Some(&kinds);
+            let plan = |rows: &Mirror| {
+                plan_reserving(&desired, rows, &record, kinds, lineage, self.now, known)
+            };
+            match self.scope {
+                Some(scope) => scope.plan((&desired.loaded, record.name.as_str()), rows, plan),
+                None => plan(rows),
             }
         };
+        let mut plan = plan_by(&mirror, (&[], None));
+        let manifests = (Arc::clone(&files), &desired.loaded);
+        let candidate = Candidate::new(&plan, manifests, &record, mirror.objects(), &kinds);
+        let limits = mirror.limits(&record.name);
+        let git = || open_within(&location.repo, location.path.as_deref(), limits).ok();
+        let baseline = candidate.and_then(|it| {
+            Some(Baselines::new(Arc::new(git()?), overlay, self.compare_options).compare(&it))
+        });
+        let baseline = baseline
+            .transpose()?
+            .filter(|it| *it != Baseline::default());
+        let (rows, reserved) = match self.scope {
+            Some(_) => (None, Vec::new()),
+            None => (
+                with_claims(&plan, &record, &mirror, &location, self),
+                reservations(&plan, &record, &desired, &mirror, &location, &*files, self),
+            ),
+        };
+        if rows.is_some() || !reserved.is_empty() || baseline.is_some() {
+            let rows = rows.as_ref().unwrap_or(&mirror);
+            plan = plan_by(rows, (&reserved, baseline.as_ref()));
+        }
         Ok(Draft {
             record,
             mirror,
@@ -192,9 +214,15 @@ impl Planner<'_> {
     /// The request for the kernel's preview of task starts and stops; `None` if none can be shown.
     pub fn preview_request(&self, draft: &Draft) -> Option<PlanRequest> {
         let Draft { plan, desired, .. } = draft;
-        // An approver needs to see the effects of a plan that awaits approval.
-        let will_apply =
-            !plan.is_blocked || plan.holds.iter().all(|held| held.reason.is_intentional());
+        // Whoever approves or confirms a deliberate change needs to see what it does to tasks.
+        let is_deliberate = |reason: &HoldReason| {
+            reason.is_intentional()
+                || matches!(
+                    reason,
+                    HoldReason::Destructive | HoldReason::ImmutableOption
+                )
+        };
+        let will_apply = !plan.is_blocked || plan.holds.iter().all(|it| is_deliberate(&it.reason));
         let preview_source = self.preview_source(&draft.record.name, draft.declared.as_ref());
         let preview_source = preview_source.filter(|_| plan.has_changes() && will_apply)?;
         let namespace = self.scope.map(NamespaceScope::namespace);
@@ -206,7 +234,8 @@ impl Planner<'_> {
             .filter_map(|step| desired.loaded.object(&step.object));
         // Transferred objects keep running, so only deletions count.
         let removed = plan.steps.iter().chain(later);
-        let removed = removed.filter(|it| it.kind == StepKind::Delete && it.held.is_none());
+        let removed = removed.filter(|it| it.kind == StepKind::Delete);
+        let removed = removed.filter(|it| it.held.as_ref().is_none_or(is_deliberate));
         let objects = plan
             .to_stage(&desired.loaded)
             .chain(coming.map(|it| &it.desired))

@@ -13,7 +13,7 @@ use kelson_model::source::Fault;
 use kelson_model::view::NamespaceView;
 use kelson_reconciler_core::manifest::{missing_backends, missing_volumes};
 use kelson_reconciler_core::plan::{
-    Plan, StepKind, autoscale_warnings, lowered_limits, orphaned_volumes,
+    Plan, StepKind, autoscale_warnings, detached_volumes, lowered_limits,
 };
 use kelson_reconciler_core::render::{FileContents, summary};
 use kelson_reconciler_core::review::Review;
@@ -121,14 +121,8 @@ impl Planner<'_> {
             &removed,
         ));
         let backups = draft.backups.as_deref().map(|it| (it, self.now));
-        let orphaned = orphaned_volumes(
-            &plan,
-            &desired.loaded,
-            mirror.objects(),
-            &draft.kinds,
-            backups,
-        );
-        checked.warnings.extend(orphaned);
+        let detached = detached_volumes(&plan, &desired.loaded, backups);
+        checked.warnings.extend(detached);
         checked.warnings.extend(autoscale_warnings(
             &plan,
             &desired.loaded,

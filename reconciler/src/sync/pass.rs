@@ -1,5 +1,6 @@
 //! One pass of the sync loop: observes the whole state, decides, and performs one action.
 
+mod baseline;
 mod drift_correction;
 mod reporting;
 
@@ -28,13 +29,13 @@ use crate::apply::source_status::{
     StatusReporter, StatusUpdate, reported_errors, source_diagnostic,
 };
 use crate::apply::submit::Submitter;
+use crate::baseline::Baselines;
 use crate::client::KernelPort;
 use crate::config::{ReconcilerConfig, ReconcilerHooks};
 use crate::images::downloads::Images;
 use crate::images::tag_watch::TagWatch;
 use crate::load::desired::DesiredState;
 use crate::observed::mirror::Mirror;
-use crate::packages::OptionGuard;
 use crate::planning::{Lineage, PlanInputs, plan_revision};
 use crate::revision::authors::Authors;
 use crate::revision::hold;
@@ -60,7 +61,7 @@ pub(crate) struct Reconciler {
     has_failure_hook: bool,
     sibling_sources: SiblingSources,
     siblings: SiblingManifests,
-    options: OptionGuard,
+    baselines: Baselines,
     revisions: RevisionStore,
     images: Images,
     tags: TagWatch,
@@ -102,7 +103,11 @@ impl Reconciler {
             tags: TagWatch::start(Arc::clone(&hooks.images), Arc::clone(&changed)),
             images: Images::new(Arc::clone(&git), Arc::clone(&hooks.images), changed),
             siblings: SiblingManifests::new(Arc::clone(&git), reads_tip),
-            options: OptionGuard::new(Arc::clone(&git), hooks.compare_options),
+            baselines: Baselines::new(
+                Arc::clone(&git),
+                config.overlay.clone(),
+                hooks.compare_options,
+            ),
             tip_watcher: TipWatcher::new(Arc::clone(&git), signal),
             overlay: config.overlay.clone(),
             selector: TargetSelector::new(Arc::clone(&git), upstream),
@@ -356,8 +361,7 @@ impl Reconciler {
         }
         if waits {
             // Do not request confirmation for deletions that may turn out to be transfers.
-            plan.holds
-                .retain(|held| held.reason != HoldReason::PruneGuard);
+            plan.holds.retain(|held| !held.reason.is_destructive());
         } else if self.has_work(revision, &desired, &plan, record) {
             // If a newer revision waits behind this one, its hold stays in the status.
             let should_report = record.held.is_none() || !is_applied;
@@ -434,7 +438,7 @@ impl Reconciler {
             kinds: Some(mirror.kinds()),
             lineage,
             earlier: &[],
-            immutable_changes: &[],
+            baseline: None,
             reservations: &[],
             prune_window: self.reporter.prune_window,
             now,
@@ -458,15 +462,16 @@ impl Reconciler {
         let siblings = &mut self.siblings;
         let reservations = siblings.reservations(&plan, &record.name, desired, mirror);
         let reservations = &reservations.await?;
-        let immutable_changes = self.options.changes((revision, &plan), record, mirror);
-        let immutable_changes = &immutable_changes.await?;
-        if earlier.is_empty() && reservations.is_empty() && immutable_changes.is_empty() {
+        let revision = (&self.git, revision, desired);
+        let baseline = baseline::compare(&mut self.baselines, revision, &plan, record, mirror);
+        let baseline = baseline.await?;
+        if earlier.is_empty() && reservations.is_empty() && baseline.is_none() {
             return Ok((plan, false));
         }
         let inputs = PlanInputs {
             earlier,
             reservations,
-            immutable_changes,
+            baseline: baseline.as_ref(),
             ..inputs
         };
         let plan = plan_revision(desired, mirror, &mut self.compared, inputs);

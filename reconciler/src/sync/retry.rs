@@ -16,7 +16,7 @@ pub(crate) enum PassError {
     Conflict(Refusal, u32),
     /// The kernel did not answer.
     Port(PortError),
-    /// A file that was loaded cannot be read for its upload.
+    /// A file cannot be read for its upload, or for a comparison.
     Unreadable(Box<SourceError>),
     /// The runtime is shutting down.
     Stopped,

@@ -6,6 +6,7 @@
     reason = "tests"
 )]
 
+mod baseline;
 mod blocked;
 mod branches;
 mod connection;

@@ -181,7 +181,7 @@ impl Follower {
             kinds: Some(kinds),
             lineage: Lineage::FastForward,
             earlier: &[],
-            immutable_changes: &[],
+            baseline: None,
             reservations: &[],
             prune_window: Millis(0),
             now: WallTime(1),

@@ -26,7 +26,7 @@ use crate::context::Context;
 use crate::exit::{Exit, Failure};
 use crate::output::{eprint_line, print, sanitize};
 
-/// How long a rollback that deletes objects waits to learn whether the prune guard holds it.
+/// How long a rollback waits to learn whether it is held as destructive.
 const GUARD_TIMEOUT: Duration = Duration::from_secs(30);
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
@@ -72,13 +72,7 @@ pub(crate) async fn run(arguments: &Rollback, context: &Context) -> Result<Exit>
     } else {
         let set = new_override(&source, order.clone(), Some(&arguments.terms));
         client.submit(Request::SetOverride(set)).await?;
-        if plan
-            .changes
-            .iter()
-            .any(|it| it.operation == Operation::Removed)
-            && let Err(error) =
-                release_guard(&client, limit.as_ref(), &source, revision, plan).await
-        {
+        if let Err(error) = release_guard(&client, limit.as_ref(), &source, revision, plan).await {
             eprint_line(&sanitize(&format!("warning: {error}; see `kelson status`")));
         }
         format!("{source}: {order}; {}", pin_notice(&source))
@@ -114,10 +108,15 @@ async fn release_guard(
                 client.submit(Request::Confirm(confirm)).await?;
                 return Ok(());
             }
-            if let Some(held) = found.held {
-                anyhow::bail!("the rollback is held: {}", held.message);
+            let is_applied = found.applied == found.observed;
+            if let Some(held) = found.held.filter(|it| !is_applied || it.confirm.is_some()) {
+                let fix = held
+                    .confirm
+                    .map(|it| format!("; run `{it}`"))
+                    .unwrap_or_default();
+                anyhow::bail!("the rollback is held: {}{fix}", held.message);
             }
-            if found.applied == found.observed {
+            if is_applied {
                 return Ok(());
             }
         }
@@ -126,7 +125,7 @@ async fn release_guard(
     anyhow::bail!("the rollback has not been applied yet")
 }
 
-/// Other reasons of the prune guard, such as a suspected rename, warn of more than the plan shows.
+/// Other effects, such as a suspected rename or detached data, warn of more than the plan shows.
 fn is_expected(held: &Held, plan: &RollbackTarget) -> bool {
     let deletions = || {
         plan.changes

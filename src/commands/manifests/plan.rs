@@ -12,10 +12,8 @@ use kelson_model::code::Code;
 use kelson_model::id::Index;
 use kelson_model::object::Namespace;
 use kelson_model::preview::{PlanRequest, Preview, Step};
-use kelson_model::source::Fault;
 use kelson_model::time::WallTime;
 use kelson_model::view::{List, NamespaceView};
-use kelson_package_manager::{Repository, immutable_option_warnings};
 use kelson_reconciler::client::{Batch, Row, RowKind};
 use kelson_reconciler::source::ManifestSource;
 use kelson_reconciler::{
@@ -78,6 +76,7 @@ pub(crate) async fn run(arguments: &Plan, context: &Context) -> Result<Exit> {
         scope: scope.as_ref(),
         location: &arguments.place.location(),
         checker: &checker,
+        compare_options: kelson_package_manager::immutable_options,
         now: now_wall(),
     };
     let options = PlanOptions {
@@ -121,9 +120,7 @@ pub(crate) async fn run(arguments: &Plan, context: &Context) -> Result<Exit> {
         super::apply::save(file, &draft.plan, planned, &draft.record, &draft.mirror)?;
     }
     let source = draft.record.name.clone();
-    let edited_options = edited_package_options(&arguments.place, &draft);
-    let (mut report, texts) = complete(&planner, draft, &client, context).await?;
-    report.warnings.extend(edited_options.into_iter().flatten());
+    let (report, texts) = complete(&planner, draft, &client, context).await?;
     let palette = context.palette();
     let review = report.review(&source, &texts);
     match render_review(context.common.output, review) {
@@ -138,20 +135,6 @@ pub(crate) async fn run(arguments: &Plan, context: &Context) -> Result<Exit> {
     } else {
         Exit::Success
     })
-}
-
-/// Warns of immutable package options that differ from the applied revision, if this clone has it.
-fn edited_package_options(place: &ManifestFlags, draft: &Draft) -> Option<Vec<Fault>> {
-    let applied = ManifestFlags {
-        reference: Some(draft.record.applied.as_ref()?.to_string()),
-        ..place.clone()
-    };
-    let (before, after) = (applied.open().ok()?, place.open().ok()?);
-    let warnings = draft.desired.directories.iter().flat_map(|directory| {
-        let repository = |files| Repository::new(Arc::clone(files), directory);
-        immutable_option_warnings(&repository(&before), &repository(&after))
-    });
-    Some(warnings.collect())
 }
 
 /// Plans the manifests, or `files` in their place, with the tags of their images resolved.

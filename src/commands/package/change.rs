@@ -429,12 +429,14 @@ impl<'a> Session<'a> {
             .into_iter()
             .flat_map(|it| &it.plan.holds)
             .map(|it| &it.reason);
-        let holds =
-            holds.filter(|it| matches!(it, HoldReason::PruneGuard | HoldReason::PruneConfirm));
+        let holds = holds.filter(|it| it.is_destructive() || **it == HoldReason::PruneConfirm);
         for reason in holds {
-            let reason = reason.word();
+            let what = match action == Action::Uninstall {
+                true => "prune",
+                false => "change",
+            };
             notes.push(format!(
-                "the prune is held until you run `kelson confirm {revision} --hold {reason}`"
+                "the {what} is held until you run `kelson confirm {revision} --hold {reason}`"
             ));
         }
         if action == Action::Uninstall {

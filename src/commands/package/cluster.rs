@@ -74,6 +74,7 @@ impl Cluster {
             scope: scope.as_ref(),
             location,
             checker,
+            compare_options: kelson_package_manager::immutable_options,
             now: now_wall(),
         })
     }

@@ -1,9 +1,9 @@
-//! Immutable options that are edited in the overlay.
+//! Immutable options that are edited in the overlay, patched, or overridden by an outer overlay.
 
 use super::{DEADLINE, Fixture};
 
 #[test]
-fn an_edited_immutable_option_causes_a_warning_and_is_held_until_confirmed() {
+fn an_edited_immutable_option_is_named_in_the_plan_and_held_until_confirmed() {
     let it = Fixture::new();
     it.catalog
         .edit("tiny/package.yaml", "text: {", "text: {immutable: true, ")
@@ -17,7 +17,7 @@ fn an_edited_immutable_option_causes_a_warning_and_is_held_until_confirmed() {
         status["sources"][0]["applied"] == *head
     })
     .unwrap();
-    let plan_after = |from, to| {
+    let plan_after = |from: &str, to: &str| {
         it.repo.edit("kelson/packages/tiny.yaml", from, to).unwrap();
         dev.cli()
             .ok(&["plan", it.repo.path().to_str().unwrap()])
@@ -46,4 +46,27 @@ fn an_edited_immutable_option_causes_a_warning_and_is_held_until_confirmed() {
     applies(&edited);
     plan_after("0.03", "0.04");
     applies(&it.repo.commit("edit a mutable option").unwrap());
+
+    let patch = |text: &str| {
+        let merge = format!("{{spec: {{run: {{env: {{{text}}}}}}}}}");
+        format!("  patches: [{{target: {{kind: Service}}, merge: {merge}}}]\n  vars:")
+    };
+    let other = patch("OTHER: a");
+    let plan = plan_after("  vars:", other.as_str());
+    assert!(!plan.contains("immutable"), "{plan}");
+    let plan = plan_after("OTHER", "TEXT");
+    assert!(
+        plan.contains("a patch changes /spec/run/env/TEXT"),
+        "{plan}"
+    );
+    plan_after("TEXT", "OTHER");
+    let outer = "apiVersion: kelson/v1\nkind: Overlay\nmetadata: {name: outer}\n\
+                 spec: {deploy: true, bases: [packages/tiny.yaml], vars: {text: third}}\n";
+    it.repo.write("kelson/outer.yaml", outer).unwrap();
+    it.repo.commit("override the option").unwrap();
+    dev.wait_until("it is held again", DEADLINE, |status| {
+        let message = status["sources"][0]["held"]["message"].as_str();
+        message.is_some_and(|it| it.contains("from second to third in kelson/outer.yaml"))
+    })
+    .unwrap();
 }

@@ -3,9 +3,13 @@
 use std::fmt;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
+use std::time::Duration;
 
 use anyhow::{Context, Result, bail};
 use serde_json::Value;
+
+use crate::deadline::{Look, wait_for};
+use crate::status::source_is;
 
 /// The command line of one cluster.
 #[derive(Debug, Clone)]
@@ -149,6 +153,28 @@ impl Cli {
     /// As [`Cli::json`].
     pub fn status(&self) -> Result<Value> {
         self.json(&["status", "-A"])
+    }
+
+    /// Waits until a revision is applied or held as destructive, and confirms that hold. Returns
+    /// whether there was one.
+    ///
+    /// # Errors
+    /// Neither happens in a minute, or the confirmation fails.
+    pub fn confirm_if_destructive(&self, revision: &str) -> Result<bool> {
+        let is_held = wait_for("it is applied or held", Duration::from_secs(60), || {
+            let now = self.status()?;
+            let reason = now.pointer("/source/held/reason");
+            let is_held = source_is(&now, "observed", revision)
+                && reason.is_some_and(|it| it == "Destructive");
+            Ok(match is_held || source_is(&now, "applied", revision) {
+                true => Look::Found(is_held),
+                false => Look::NotYet(now.to_string()),
+            })
+        })?;
+        if is_held {
+            self.ok(&["confirm", revision])?;
+        }
+        Ok(is_held)
     }
 
     /// The items of `kelson tasks` over all namespaces.

@@ -105,6 +105,8 @@ words! {
         EnvironmentMissing,
         /// It changes an immutable option of an installed package.
         ImmutableOption,
+        /// It detaches data, expires backups, removes a protection or disrupts a workload.
+        Destructive,
     }
 }
 
@@ -150,6 +152,14 @@ words! {
 }
 
 impl HoldReason {
+    /// Whether the guard for destructive changes holds the whole revision.
+    pub fn is_destructive(&self) -> bool {
+        matches!(
+            self,
+            Self::PruneGuard | Self::ImmutableOption | Self::Destructive
+        )
+    }
+
     /// Whether the hold is deliberate, not a failure.
     pub fn is_intentional(&self) -> bool {
         matches!(

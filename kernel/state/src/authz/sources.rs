@@ -26,7 +26,7 @@ pub(super) fn for_override(state: &State, set: &SetOverride) -> (Role, AccessSco
     }
 }
 
-/// A team confirms the deletions of its own rollback. Other holds are gates that a cluster-wide
+/// A team confirms the effects of its own rollback. Other holds are gates that a cluster-wide
 /// operator controls.
 pub(super) fn for_confirmation(state: &State, confirm: &Confirm) -> (Role, AccessScope) {
     let is_rollback = state.sources.get(&confirm.source).is_some_and(|source| {
@@ -36,7 +36,8 @@ pub(super) fn for_confirmation(state: &State, confirm: &Confirm) -> (Role, Acces
             );
         is_pinned
             && source.holds.iter().any(|it| {
-                matches!(it.reason, HoldReason::PruneGuard | HoldReason::PruneConfirm)
+                (matches!(it.reason, HoldReason::PruneGuard | HoldReason::PruneConfirm)
+                    || it.reason == HoldReason::Destructive && state.cluster_version >= 5)
                     && !it
                         .objects
                         .iter()

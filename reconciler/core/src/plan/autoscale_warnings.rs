@@ -1,4 +1,4 @@
-//! Warns when the count field of an autoscaled workload takes effect again, or changes in vain.
+//! Warns when the count field of an autoscaled workload changes in vain.
 
 use kelson_model::code::Code;
 use kelson_model::source::Fault;
@@ -22,23 +22,12 @@ pub fn autoscale_warnings(
         let (object, pointer) = (loaded.object(key)?, kinds.count_pointer(&key.kind)?);
         let count = object.desired.spec.pointer(pointer)?;
         let field = format!("spec{}", pointer.replace('/', "."));
-        let (message, hint) = if !kinds.is_autoscaled(&key.kind, &object.desired.spec) {
-            (
-                format!(
-                    "{key} is no longer autoscaled: its count becomes {count}, whatever its load"
-                ),
-                format!(
-                    "set {field} to the count that it needs; `kelson status` shows the current one"
-                ),
-            )
-        } else if live.spec.pointer(pointer)? != count {
-            (
-                format!("{key} is autoscaled, so changing {field} has no effect"),
-                "change spec.autoscale.min or spec.autoscale.max instead".to_owned(),
-            )
-        } else {
+        let is_autoscaled = kinds.is_autoscaled(&key.kind, &object.desired.spec);
+        if !is_autoscaled || live.spec.pointer(pointer)? == count {
             return None;
-        };
+        }
+        let message = format!("{key} is autoscaled, so changing {field} has no effect");
+        let hint = "change spec.autoscale.min or spec.autoscale.max instead".to_owned();
         let place = format!("/spec{pointer}");
         Some(diagnostic_at(
             object,

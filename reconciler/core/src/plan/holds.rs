@@ -7,7 +7,6 @@ use kelson_model::reason::HoldReason;
 use kelson_model::source::Held;
 
 use super::model::PlanContext;
-use crate::observed::ObservedObject;
 
 /// Accumulates the holds of a plan.
 pub(super) struct Holds<'a> {
@@ -29,10 +28,9 @@ impl<'a> Holds<'a> {
     pub(super) fn is_held(
         &mut self,
         reason: HoldReason,
-        deleted: &[&ObservedObject],
+        objects: Vec<ObjectKey>,
         message: String,
     ) -> bool {
-        let objects: Vec<ObjectKey> = deleted.iter().map(|live| live.key.clone()).collect();
         let digest = self
             .context
             .revision

@@ -1,13 +1,11 @@
 //! Builds a plan: first the steps for each desired object, then the deletions.
 
-use std::collections::BTreeSet;
-
 use kelson_model::id::Revision;
 use kelson_model::object::{DesiredObject, DriftPolicy};
 use kelson_model::reason::HoldReason;
-use kelson_model::text::truncate;
 
 use super::comparison::Comparison;
+use super::guard::guard;
 use super::holds::Holds;
 use super::model::{FieldChange, Plan, PlanContext, SkipReason, Step, StepKind, is_owned_by, line};
 use super::prune::{pending_deletions, prune};
@@ -15,9 +13,6 @@ use super::transfer::is_orphan;
 use crate::diff::{Difference, diff, explicit_fields, normalized, with_preserved_fields};
 use crate::manifest::{FRAMEWORK, Kinds, LoadedCommit, LoadedObject};
 use crate::observed::{Observed, ObservedObject};
-
-/// Maximum length of a list of options in a message.
-const MAX_OPTIONS_LENGTH: usize = 300;
 
 /// Builds the plan that brings the cluster to `loaded`. `compared` must be up to date with both.
 pub fn plan(loaded: &LoadedCommit, compared: &Comparison, context: PlanContext<'_>) -> Plan {
@@ -51,16 +46,16 @@ pub fn plan(loaded: &LoadedCommit, compared: &Comparison, context: PlanContext<'
     let is_history_held = context.is_rewritten
         && holds.is_held(
             history_reason(context),
-            &pending_deletions(loaded, compared, context.source),
+            pending_deletions(loaded, compared, context.source),
             history_message(context),
         );
     plan.is_blocked |= is_history_held;
     super::moves::block_foreign_renames(loaded, observed, context, &mut plan);
-    prune(loaded, compared, context, &mut holds, &mut plan);
+    let removals = prune(loaded, compared, context, &mut plan);
+    guard(&removals, loaded, observed, context, &mut holds, &mut plan);
     if is_history_held {
         hold_deletions(&mut plan, &history_reason(context));
     }
-    plan.is_blocked |= hold_immutable_changes(observed, context, &mut holds);
     (plan.holds, plan.released) = holds.finish();
     for key in loaded
         .in_invalid_files
@@ -202,26 +197,6 @@ fn paths(differences: &[Difference]) -> String {
         shown.push(format!("{} more", differences.len() - shown.len()));
     }
     shown.join(", ")
-}
-
-/// Holds a revision that changes immutable package options. Returns whether it is held.
-fn hold_immutable_changes(
-    observed: &Observed,
-    context: PlanContext<'_>,
-    holds: &mut Holds<'_>,
-) -> bool {
-    let changes = context.controls.immutable_changes.iter();
-    let (keys, options): (BTreeSet<_>, BTreeSet<_>) =
-        changes.map(|it| (&it.object, it.option.as_str())).unzip();
-    if keys.is_empty() {
-        return false;
-    }
-    let message = format!(
-        "changing an immutable option can lose data: {}; restore its value, or confirm the change",
-        truncate(&Vec::from_iter(options).join(", "), MAX_OPTIONS_LENGTH)
-    );
-    let objects = Vec::from_iter(keys.into_iter().filter_map(|key| observed.get(key)));
-    holds.is_held(HoldReason::ImmutableOption, &objects, message)
 }
 
 /// Puts the deletions that have no other hold under the history hold.

@@ -5,13 +5,15 @@
 //! [`release()`] run in that order.
 //!
 //! *Guarantees*: planning is pure and deterministic, and a plan made after its steps were applied
-//! is empty. Nothing is pruned while any file is invalid. Nothing at all is applied while the prune
-//! guard or rewritten history holds the revision. Held steps appear in the plan and are marked, and
-//! every differing object that is skipped has a report line.
+//! is empty. Nothing is pruned while any file is invalid. Nothing at all is applied while a
+//! destructive [`Effect`] or rewritten history holds the revision. Held steps appear in the plan
+//! and are marked, and every differing object that is skipped has a report line.
 
 mod autoscale_warnings;
 mod comparison;
+mod effects;
 mod gates;
+mod guard;
 mod holds;
 mod make;
 mod model;
@@ -21,17 +23,16 @@ mod quota_warnings;
 mod release;
 mod set_digest;
 mod transfer;
-mod volumes;
 
 pub use autoscale_warnings::autoscale_warnings;
 pub use comparison::Comparison;
+pub use effects::{Baseline, Effect, EffectKind, detached_volumes, update_effects};
 pub use gates::apply_gates;
 pub use make::plan;
 pub use model::{
-    FieldChange, ImmutableChange, Plan, PlanContext, ReportLine, SkipReason, SourceControls, Step,
-    StepKind, is_owned_by,
+    FieldChange, Plan, PlanContext, ReportLine, SkipReason, SourceControls, Step, StepKind,
+    is_owned_by,
 };
 pub use quota_warnings::lowered_limits;
 pub use release::{Stamps, release};
 pub use transfer::{Reservation, ReservationCause, branch};
-pub use volumes::orphaned_volumes;

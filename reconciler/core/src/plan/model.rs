@@ -11,6 +11,7 @@ use kelson_model::source::{Held, Kept, Release, SourceRecord};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
+use super::effects::{Baseline, Effect};
 use super::release::Stamps;
 use super::transfer::Reservation;
 use crate::manifest::{Kinds, LoadedCommit};
@@ -29,7 +30,7 @@ pub struct PlanContext<'a> {
     pub is_rewritten: bool,
     /// The holds of this revision that a user has confirmed.
     pub released: &'a [Release],
-    /// The kinds, for normalizing manual changes.
+    /// The kinds, for normalizing manual changes and finding effects.
     pub kinds: Option<&'a Kinds>,
     /// The number of objects pruned without confirmation within the prune guard's window.
     pub recently_pruned: usize,
@@ -71,17 +72,8 @@ pub struct SourceControls<'a> {
     pub is_behind: bool,
     /// Whether the revision is pinned or promoted, and was applied with another overlay or path.
     pub is_reselected: bool,
-    /// The immutable package options that the revision changes.
-    pub immutable_changes: &'a [ImmutableChange],
-}
-
-/// An update that would deploy a new value of a package's immutable option.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct ImmutableChange {
-    /// The updated object.
-    pub object: ObjectKey,
-    /// The option and its instance, for display.
-    pub option: String,
+    /// The comparison with earlier manifests, if one was made.
+    pub baseline: Option<&'a Baseline>,
 }
 
 /// The kinds of steps.
@@ -252,6 +244,9 @@ pub struct Plan {
     pub stamps: Stamps,
     /// The skipped objects, sorted by key.
     pub report: Vec<ReportLine>,
+    /// The destructive effects, whether or not they are confirmed.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub effects: Vec<Effect>,
     /// The first of `holds`.
     pub held: Option<Held>,
     /// The holds. Each is released separately.

@@ -1,14 +1,13 @@
-//! Plans pruning: an object without a manifest is deleted, kept, or held for confirmation.
+//! Plans pruning: an object without a manifest is deleted or kept. `guard` decides which
+//! deletions wait for confirmation.
 
 use std::collections::BTreeSet;
 
 use kelson_model::declared::{self, Tenancy, declares_source};
 use kelson_model::object::{ObjectKey, PrunePolicy};
 use kelson_model::overrides::Order;
-use kelson_model::reason::HoldReason;
 
 use super::comparison::Comparison;
-use super::holds::Holds;
 use super::model::{Plan, PlanContext, SkipReason, Step, StepKind, line};
 use super::moves::{defer, plan_moves, suspected_renames};
 use super::transfer::{ReservationCause, plan_transfers};
@@ -19,13 +18,30 @@ use kelson_model::prune_guard::{self, PruneCounts};
 /// Identifies the reason of a hold for a manifest that is no longer read.
 const SKIPPED_FILE: &str = "would be deleted because";
 
+/// The objects that no manifest declares, by what happens to them.
+#[derive(Default)]
+pub(super) struct Removals<'a> {
+    /// Those with `prune: auto`.
+    pub(super) automatic: Vec<&'a ObservedObject>,
+    /// Those with `prune: confirm`, of their own or of the source.
+    pub(super) on_confirmation: Vec<&'a ObservedObject>,
+    /// Those that stay only because another file has an error.
+    pub(super) postponed: Vec<&'a ObservedObject>,
+    /// Those whose successor in another namespace is healthy.
+    pub(super) replaced: Vec<ObjectKey>,
+    /// Why the deletions look like a mistake.
+    pub(super) suspicions: Vec<String>,
+    /// Whether the source has `prune: confirm`.
+    pub(super) confirms_all: bool,
+}
+
 /// The objects that the revision would delete, regardless of other waits, for showing in a hold on
 /// the whole revision. Empty while any file of the source has an error.
-pub(super) fn pending_deletions<'a>(
+pub(super) fn pending_deletions(
     loaded: &LoadedCommit,
-    compared: &'a Comparison,
+    compared: &Comparison,
     source: &str,
-) -> Vec<&'a ObservedObject> {
+) -> Vec<ObjectKey> {
     if !loaded.faults.is_empty() {
         return Vec::new();
     }
@@ -33,7 +49,7 @@ pub(super) fn pending_deletions<'a>(
     deletions.retain(|live| live.lifecycle.prune != PrunePolicy::Never);
     let permissions = permissions_of(source, &compared.observed);
     deletions.retain(|live| permissions.key_denial(&live.key).is_none());
-    deletions
+    deletions.iter().map(|live| live.key.clone()).collect()
 }
 
 /// A source's current permissions, which may no longer cover all objects that it owns.
@@ -59,26 +75,35 @@ fn unwanted<'a>(loaded: &LoadedCommit, compared: &'a Comparison) -> Vec<&'a Obse
     ours.filter(|live| !loaded.wants(&live.key)).collect()
 }
 
-pub(super) fn prune(
+/// Adds the steps and report lines of the objects that no manifest declares.
+pub(super) fn prune<'a>(
     loaded: &LoadedCommit,
-    compared: &Comparison,
+    compared: &'a Comparison,
     context: PlanContext<'_>,
-    holds: &mut Holds<'_>,
     plan: &mut Plan,
-) {
+) -> Removals<'a> {
     let mut unwanted = unwanted(loaded, compared);
     if unwanted.is_empty() {
-        return;
+        return Removals::default();
     }
     let observed = &compared.observed;
     let replaced = plan_moves(&mut unwanted, loaded, observed, context, plan);
     let is_lost = |live: &&&ObservedObject| replaced.binary_search(&live.key).is_err();
     let lost: Vec<&ObservedObject> = unwanted.iter().filter(is_lost).copied().collect();
     if !loaded.faults.is_empty() {
-        let suspects = suspected_renames(lost.into_iter(), loaded, observed, plan);
+        let suspects = suspected_renames(lost.iter().copied(), loaded, observed, plan);
         defer(&suspects, SkipReason::FaultsElsewhere, plan);
         keep_all(loaded, &unwanted, plan);
-        return;
+        let is_removed = |live: &&ObservedObject| {
+            let file = live.origin.as_ref().map(|it| &it.file);
+            live.lifecycle.prune != PrunePolicy::Never
+                && !loaded.in_invalid_files.contains_key(&live.key)
+                && file.is_some_and(|it| !loaded.invalid_files.contains(it))
+        };
+        return Removals {
+            postponed: lost.into_iter().filter(is_removed).collect(),
+            ..Removals::default()
+        };
     }
     plan_transfers(&mut unwanted, loaded, observed, context, plan);
     let undecided = plan
@@ -94,7 +119,7 @@ pub(super) fn prune(
             .iter()
             .map(|live| line(&live.key, SkipReason::FaultsElsewhere, message.as_str()));
         plan.report.extend(kept);
-        return;
+        return Removals::default();
     }
     let mut deleted: Vec<&ObservedObject> = Vec::new();
     let mut needing_confirmation: Vec<&ObservedObject> = Vec::new();
@@ -176,37 +201,23 @@ pub(super) fn prune(
         reasons.extend(still_held(deleted.iter().filter(is_lost).copied(), context));
     }
     reasons.extend(skipped);
-    let is_guarded = !reasons.is_empty() && {
-        let reasons = reasons.join("; ");
-        let message = format!("{reasons}; none of it is applied until confirmed");
-        holds.is_held(HoldReason::PruneGuard, &deleted, message)
-    };
-    plan.is_blocked |= is_guarded;
-    let awaits_confirmation = !needing_confirmation.is_empty()
-        && holds.is_held(
-            HoldReason::PruneConfirm,
-            &needing_confirmation,
-            confirmation_message(needing_confirmation.len(), confirms_all),
-        );
-    let mut delete = |live: &ObservedObject, held: Option<HoldReason>| {
-        plan.steps.push(Step {
-            wave: if live.key.kind == FRAMEWORK { 3 } else { 2 },
-            kind: StepKind::Delete,
-            object: live.key.clone(),
-            fields: Vec::new(),
-            origin: live.origin.clone(),
-            is_drift: false,
-            held,
-        });
-    };
-    for live in deleted {
-        delete(live, is_guarded.then_some(HoldReason::PruneGuard));
-    }
-    for live in needing_confirmation {
-        delete(
-            live,
-            awaits_confirmation.then_some(HoldReason::PruneConfirm),
-        );
+    let steps = deleted.iter().chain(&needing_confirmation);
+    plan.steps.extend(steps.map(|live| Step {
+        wave: if live.key.kind == FRAMEWORK { 3 } else { 2 },
+        kind: StepKind::Delete,
+        object: live.key.clone(),
+        fields: Vec::new(),
+        origin: live.origin.clone(),
+        is_drift: false,
+        held: None,
+    }));
+    Removals {
+        automatic: deleted,
+        on_confirmation: needing_confirmation,
+        postponed: Vec::new(),
+        replaced,
+        suspicions: reasons,
+        confirms_all,
     }
 }
 
@@ -253,12 +264,19 @@ fn is_handled_by(object: &ObjectKey, framework: &ObjectKey, kinds: Option<&Kinds
     handles == Some(framework.name.as_str())
 }
 
-/// Why a revision is held, if it deletes an object whose manifest was disabled but not removed.
+/// Why a revision is held, if it deletes an object whose manifest was emptied or disabled.
 fn in_skipped_file<'a>(
     deleted: impl Iterator<Item = &'a ObservedObject>,
     context: PlanContext<'_>,
 ) -> Option<String> {
     let deleted: BTreeSet<&ObjectKey> = deleted.map(|it| &it.key).collect();
+    let mut emptied = context.controls.baseline.iter().flat_map(|it| &it.emptied);
+    if let Some((key, path)) = emptied.find(|(key, _)| deleted.contains(key)) {
+        return Some(format!(
+            "{key} {SKIPPED_FILE} {path} is empty: to keep it, restore the file; to delete it, \
+             confirm or delete the file"
+        ));
+    }
     context.controls.reservations.iter().find_map(|it| {
         let key = deleted.get(&it.object)?;
         let why = match &it.cause {
@@ -331,19 +349,4 @@ fn guard_message(counts: PruneCounts, is_empty_revision: bool) -> String {
         format!("the revision deletes {deleted} of {existing} objects")
     };
     format!("{what}{before}")
-}
-
-fn confirmation_message(count: usize, confirms_all: bool) -> String {
-    let setting = match confirms_all {
-        true => "the source's `prune: confirm`",
-        false => "`lifecycle.prune: confirm`",
-    };
-    let (objects, wait) = match count {
-        1 => ("an object".to_owned(), "waits"),
-        count => (format!("{count} objects"), "wait"),
-    };
-    format!(
-        "{objects} that no manifest declares {wait} for confirmation ({setting}); \
-         the rest is applied"
-    )
 }

@@ -98,3 +98,16 @@ fn a_held_deletion_outlasts_the_window_and_later_commits() {
     world.commit(&all[3..7]);
     assert_eq!(world.finish(), ["-h"]);
 }
+
+#[test]
+fn one_confirmation_counts_for_an_effect_in_a_later_wave() {
+    let mut world = World::of(&[("a", "", 1), ("b", "wave: 1", 1)]);
+    let mut spec = world.live("b").spec.value();
+    spec["volumes"] = serde_json::json!([{"name": "data"}]);
+    world.live("b").spec = spec.into();
+    world.commit(&[("a", "", 2), ("b", "wave: 1", 1)]);
+    assert_eq!(world.pass(), NOTHING);
+    world.released = world.plan().holds.iter().map(release).collect();
+    assert_eq!(world.finish(), ["a", "b"]);
+    assert_eq!(world.released, []);
+}

@@ -3,7 +3,7 @@
 use kelson_model::id::Revision;
 use kelson_model::reason::HoldReason;
 use kelson_model::source::{Held, Release};
-use kelson_reconciler_core::manifest::LoadedCommit;
+use kelson_reconciler_core::manifest::{Kinds, LoadedCommit};
 pub(crate) use kelson_reconciler_core::observed::Observed;
 use kelson_reconciler_core::observed::ObservedObject;
 use kelson_reconciler_core::plan::{Comparison, Plan, PlanContext, StepKind};
@@ -60,6 +60,23 @@ pub(crate) fn plan_in(
             ..PlanContext::default()
         },
     )
+}
+
+/// The plan of revision b, with the effects that depend on kinds.
+pub(crate) fn plan_with(
+    loaded: &LoadedCommit,
+    observed: &Observed,
+    kinds: &Kinds,
+    released: &[Release],
+) -> Plan {
+    let context = PlanContext {
+        source: "dev",
+        revision: Some(&revision('b')),
+        kinds: Some(kinds),
+        released,
+        ..PlanContext::default()
+    };
+    plan(loaded, observed, context)
 }
 
 /// A person's word for a hold, as the kernel keeps it.

@@ -267,9 +267,9 @@ fn revision_verdict(
     });
     // After a branch reset, a revision that was applied once can still be held.
     let is_current = source.applied.as_deref() == Some(wanted);
-    // So can the applied revision if it would prune too much, for example under another overlay.
+    // So can the applied revision if it has become destructive, for example under another overlay.
     if let (Some(seen), Some(held)) = (seen, active_hold(source))
-        && (!is_applied || seen == wanted && (!is_current || held.reason == HoldReason::PruneGuard))
+        && (!is_applied || seen == wanted && (!is_current || held.reason.is_destructive()))
     {
         return Some(Verdict::Held(
             format!(

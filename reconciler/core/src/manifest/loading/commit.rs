@@ -129,6 +129,8 @@ pub struct LoadedCommit {
     pub overlays: BTreeSet<String>,
     /// Those of `overlays` whose objects are among the plain ones, because of `deploy: true`.
     pub deployed_overlays: BTreeSet<String>,
+    /// The files that are bases of an overlay, and so are not plain manifests.
+    pub bases: Arc<BTreeSet<Arc<str>>>,
     /// Warnings about the applied overlays; [`crate::manifest::commit_warnings`] reports them.
     pub(crate) warnings: Vec<Fault>,
     /// The commit's plain policies, if the objects come from an overlay.

@@ -16,7 +16,7 @@ pub(super) const MAX_OVERLAYS: usize = 256;
 /// The bases of a set of overlays, direct or through other overlays.
 #[derive(Default)]
 pub(super) struct Claims {
-    files: BTreeSet<Arc<str>>,
+    pub(super) files: BTreeSet<Arc<str>>,
     /// Errors that leave some bases unknown, so that any other file may be one.
     pub(super) errors: Vec<Fault>,
     /// The same for overlays with `deploy`, whose errors must not block the whole source.

@@ -45,6 +45,10 @@ impl Layers {
         self.0.iter().map(|overlay| &*overlay.path)
     }
 
+    pub(super) fn overlays(&self) -> impl Iterator<Item = &Overlay> {
+        self.0.iter().map(Arc::as_ref)
+    }
+
     fn overlay_of(&self, line: u32) -> Option<&Overlay> {
         let layer = usize::try_from(line / STRIDE).ok()?;
         self.0.get(layer.checked_sub(1)?).map(Arc::as_ref)

@@ -19,6 +19,7 @@ mod layers;
 mod patch;
 mod render;
 mod select;
+mod variable_uses;
 mod variables;
 
 pub use amend::amended;

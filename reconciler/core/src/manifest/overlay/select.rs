@@ -182,6 +182,7 @@ impl OverlaySelector {
         let names = deployed.iter().filter_map(|it| it.name());
         let names = names.filter(|name| others.iter().all(|it| it.name() != Some(*name)));
         loaded.deployed_overlays = names.map(str::to_owned).collect();
+        loaded.bases = Arc::new(claims.files);
         loaded.warnings = bases.warnings;
         file_cache.contributions = bases.contributions;
         loaded

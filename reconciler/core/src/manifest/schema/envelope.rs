@@ -85,7 +85,7 @@ fn lifecycle_schema() -> Value {
         "default": {},
         "properties": {
             "prune": {
-                "description": "When the manifest is removed: delete the object, delete it after confirmation, or keep it.",
+                "description": "When the manifest is removed: delete the object, delete it after confirmation, or keep it. Unless `auto` is explicit, a deletion that detaches data or removes a protection needs confirmation.",
                 "type": "string", "enum": ["auto", "confirm", "never"], "default": "auto",
             },
             "drift": {

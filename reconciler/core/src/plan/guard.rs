@@ -1,0 +1,132 @@
+//! The guard for destructive changes: holds a revision that has any [`Effect`].
+//!
+//! *Guarantees*: the guard makes at most one hold, and its confirmation covers every effect and
+//! deletion of the revision. An object with `prune: confirm` stays until then, so its deletion
+//! alone blocks nothing else.
+
+use std::collections::BTreeSet;
+
+use kelson_model::object::ObjectKey;
+use kelson_model::overrides::Order;
+use kelson_model::reason::HoldReason;
+
+use super::effects::{Effect, EffectKind, change_effects, deletion_effects, is_replaced_by_empty};
+use super::holds::Holds;
+use super::model::{Plan, PlanContext, Step, StepKind};
+use super::prune::Removals;
+use crate::manifest::LoadedCommit;
+use crate::observed::{Observed, ObservedObject};
+
+/// Maximum number of effects that a hold's message names.
+const MAX_NAMED: usize = 8;
+
+/// Lists the effects of a plan that has all its steps, and holds it for them.
+pub(super) fn guard(
+    removals: &Removals<'_>,
+    loaded: &LoadedCommit,
+    observed: &Observed,
+    context: PlanContext<'_>,
+    holds: &mut Holds<'_>,
+    plan: &mut Plan,
+) {
+    let (blocking, waiting) = find_effects(removals, loaded, observed, context, plan);
+    let has = |kind| blocking.iter().any(|it| it.kind == kind);
+    let reason = if has(EffectKind::SuspiciousDeletion) {
+        HoldReason::PruneGuard
+    } else if has(EffectKind::ChangesImmutableOption) {
+        HoldReason::ImmutableOption
+    } else if blocking.is_empty() {
+        HoldReason::PruneConfirm
+    } else {
+        HoldReason::Destructive
+    };
+    let blocks = !blocking.is_empty();
+    if !blocks && removals.on_confirmation.is_empty() {
+        return;
+    }
+    let automatic = removals.automatic.iter().filter(|_| blocks);
+    let deleted = automatic.chain(&removals.on_confirmation).map(|it| &it.key);
+    let causes = blocking.iter().filter_map(|it| it.object.as_ref());
+    let objects: BTreeSet<ObjectKey> = deleted.chain(causes).cloned().collect();
+    plan.effects = [blocking, waiting].concat();
+    let message = message(&plan.effects, removals, blocks);
+    if holds.is_held(reason.clone(), objects.iter().cloned().collect(), message) {
+        plan.is_blocked |= blocks;
+        for step in &mut plan.steps {
+            if step.kind == StepKind::Delete && objects.contains(&step.object) {
+                step.held = Some(reason.clone());
+            }
+        }
+    }
+}
+
+/// The effects that block the revision, and those of deletions that wait by themselves.
+fn find_effects(
+    removals: &Removals<'_>,
+    loaded: &LoadedCommit,
+    observed: &Observed,
+    context: PlanContext<'_>,
+    plan: &Plan,
+) -> (Vec<Effect>, Vec<Effect>) {
+    let is_suspended = |key: &ObjectKey| {
+        let mut overrides = context.controls.overrides.iter();
+        overrides.any(|it| matches!(&it.order, Order::Suspend(Some(of)) if of == key))
+    };
+    let baseline = context.controls.baseline;
+    let suspicions = removals.suspicions.iter().cloned();
+    let mut blocking: Vec<Effect> = suspicions.map(Effect::suspicious_deletion).collect();
+    let mut waiting = Vec::new();
+    blocking.extend(baseline.into_iter().flat_map(|it| &it.effects).cloned());
+    if let Some(kinds) = context.kinds {
+        let steps = plan.steps.iter();
+        let steps = steps.filter(|it| !it.is_drift && !is_suspended(&it.object));
+        let steps: Vec<&Step> = steps.collect();
+        blocking.extend(change_effects(&steps, loaded, observed, kinds));
+        let effect_of = |live: &ObservedObject| {
+            // The move of a replaced object was confirmed when its successor was created.
+            let is_exempt = baseline.is_some_and(|it| it.disposable.contains(&live.key))
+                || removals.replaced.contains(&live.key)
+                || is_suspended(&live.key);
+            deletion_effects(live, kinds).filter(|_| !is_exempt)
+        };
+        let is_renamed = |live: &ObservedObject| is_replaced_by_empty(live, plan, loaded, kinds);
+        blocking.extend(removals.automatic.iter().filter_map(|it| effect_of(it)));
+        let postponed = removals.postponed.iter().filter(|it| is_renamed(it));
+        blocking.extend(postponed.filter_map(|it| effect_of(it)));
+        for live in &removals.on_confirmation {
+            match effect_of(live) {
+                Some(effect) if is_renamed(live) => blocking.push(effect),
+                effect => waiting.extend(effect),
+            }
+        }
+    }
+    blocking.sort_by_key(|it| it.kind);
+    (blocking, waiting)
+}
+
+fn message(effects: &[Effect], removals: &Removals<'_>, blocks: bool) -> String {
+    let named = effects.iter().take(MAX_NAMED);
+    let mut parts: Vec<String> = named.map(|it| it.message.clone()).collect();
+    if effects.len() > MAX_NAMED {
+        let more = effects.len() - MAX_NAMED;
+        parts.push(format!("`kelson plan` lists {more} more"));
+    }
+    let setting = match removals.confirms_all {
+        true => "the source's `prune: confirm`",
+        false => "`lifecycle.prune: confirm`",
+    };
+    match removals.on_confirmation.len() {
+        0 => {}
+        1 => parts.push(format!(
+            "an object that no manifest declares waits for confirmation ({setting})"
+        )),
+        count => parts.push(format!(
+            "{count} objects that no manifest declares wait for confirmation ({setting})"
+        )),
+    }
+    let extent = match blocks {
+        true => "none of it is applied until confirmed",
+        false => "the rest is applied",
+    };
+    format!("{}; {extent}", parts.join("; "))
+}
