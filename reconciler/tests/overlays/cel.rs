@@ -53,20 +53,17 @@ fn true_rules_admit_and_their_negations_deny() {
 }
 
 #[test]
-fn both_dialects_accept_bounded_repetitions() {
+fn patterns_accept_bounded_repetitions() {
     let mut repo = web();
-    for language in ["language: cel", "language: legacy"] {
-        for pattern in [
-            "^[a-z0-9.-]{1,253}$",
-            "^.{1,1000}$",
-            "^[^/]{1,512}$",
-            r"^(\w{1,63}\.){0,10}\w{2,63}$",
-        ] {
-            let rule =
-                format!("object.metadata.name.matches(r'{pattern}') && !''.matches(r'{pattern}')");
-            repo.write("p.yaml", &policy("p", &rule, language));
-            assert_eq!(repo.load(None).loaded.faults, [], "{language}: {pattern}");
-        }
+    for pattern in [
+        "^[a-z0-9.-]{1,253}$",
+        "^.{1,1000}$",
+        "^[^/]{1,512}$",
+        r"^(\w{1,63}\.){0,10}\w{2,63}$",
+    ] {
+        let rule =
+            format!("object.metadata.name.matches(r'{pattern}') && !''.matches(r'{pattern}')");
+        assert_eq!(errors(&mut repo, &rule), "", "{pattern}");
     }
     assert!(errors(&mut repo, "'a'.matches('(a')").contains("unclosed group"));
 }
@@ -115,17 +112,6 @@ fn an_invalid_rule_is_reported_at_its_character() {
             "{rule}: {fault:?}"
         );
     }
-}
-
-#[test]
-fn cel_syntax_in_the_legacy_dialect_gets_a_hint() {
-    let mut repo = web();
-    repo.write("p.yaml", &policy("p", "object.kind.trim() != ''", ""));
-    assert!(
-        only_fault(&repo.load(None), Code::BadValue)
-            .hint
-            .contains("language: cel")
-    );
 }
 
 #[test]

@@ -19,35 +19,6 @@ fn runner() -> TestRunner {
 }
 
 #[test]
-fn a_rule_ends_however_deep_or_costly_it_is() {
-    let mut repo = web();
-    let ten = "[0,0,0,0,0,0,0,0,0,0]";
-    let nested = |open: &str, count, inner| open.repeat(count) + inner + &")".repeat(count);
-    for (rule, why) in [
-        (nested("(", 1000, "true"), "deep"),
-        ("!".repeat(2000) + "true", "deep"),
-        ("1+".repeat(1000) + "1", "deep"),
-        (nested(&format!("{ten}.all(x,"), 30, "true"), "steps"),
-        (
-            nested(&format!("{ten}.exists(x,"), 30, "x.y") + "||true",
-            "steps",
-        ),
-        (
-            format!("['ab']{}==[]", ".map(x,x+x+x+x)".repeat(30)),
-            "steps",
-        ),
-        (
-            format!("[1]{}.all(x,x==x)", ".map(x,[x,x,x,x])".repeat(30)),
-            "steps",
-        ),
-        ("'a'.matches('(a{999}){999}')".to_owned(), "too large"),
-    ] {
-        let said = said(&mut repo, &rule);
-        assert!(said.contains(why), "{rule}: {said}");
-    }
-}
-
-#[test]
 fn an_overlay_ends_however_much_it_asks_for() {
     let mut repo = web();
     let large = document("Service", "web", &format!("x: {}", "x".repeat(500_000)));

@@ -33,22 +33,18 @@ pub(crate) fn web() -> Repo {
 }
 
 #[test]
-fn rules_mean_what_they_mean_in_cel() {
+fn an_unambiguous_rule_needs_no_language() {
     let mut repo = web();
     for rule in [
         "object.kind == 'Service' && object.metadata.namespace == \"default\"",
-        "1 + 2 * 3 == 7 && 7 / 2 == 3 && 7 % 4 == 3 && -1 - 1 == -2 && 1.5 * 3 == 4.5",
+        "1 + 2 * 3 == 7 && -1 - 1 == -2 && 1.5 > 1 && object.kind != null",
         "'team' in object.metadata.labels && object.metadata.labels['team'] in ['a', 'shop']",
         "!has(object.spec.health) && object.spec.instances == 1 // a default",
         "object.spec.run.command.matches(r'^web-\\d+\\.\\d+$')",
         "'abc'.startsWith('a') && 'abc'.endsWith('c') && 'abc'.contains('b') && 'a' < 'b'",
         "quantity(object.spec.resources.memory) * 8 == quantity('1Gi')",
         "quantity(object.spec.resources.cpus) < 0.25 && int('12') == int(12.9)",
-        "duration(object.spec.stop.grace) * 6 == duration('1m')",
-        "quantity('7') / 8 == 0.875 && quantity(7) / 8 == 0.875 && int(quantity('7')) / 8 == 0",
-        "quantity('1536Mi') / quantity('1Gi') == 1.5 && duration('90s') / duration('1m') == 1.5",
-        "quantity('500m') == 0.5 && quantity('7') % 4 == 3 && [1, 2][quantity('1')] == 2",
-        "quantity('1.5Gi') == quantity('1536Mi') && duration('1d') == duration('24h')",
+        "quantity('500m') == 0.5 && quantity('1.5Gi') == quantity('1536Mi')",
         "object.spec.ports.map(p, p.name + '!') == ['a!'] + ['b!']",
         "object.spec.ports.exists_one(p, has(p.port)) && object.spec.run.env.all(k, k == 'KEY')",
         "size(object.spec.ports.filter(p, p.name != 'a')) == 1 ? 'é'.size() == 1 : false",
@@ -67,12 +63,11 @@ fn a_rule_that_cannot_be_evaluated_denies_says_why_and_shows_no_value() {
         ("object.spec.health.interval == '1s'", "no field `health`"),
         (
             "object.spec.resources.cpus != 4",
-            "a string is compared with a number",
+            "expected string, found int",
         ),
-        ("int(object.spec.run.env.KEY) > 0", "cannot take"),
-        ("object.spec.instances", "expected a boolean"),
-        ("1 / 0 == 1", "divides by zero"),
-        ("9223372036854775807 + 1 > 0", "too large"),
+        ("int(object.spec.run.env.KEY) > 0", "`int`"),
+        ("object.spec.instances", "not bool"),
+        ("9223372036854775807 + 1 > 0", "overflows"),
     ] {
         let said = said(&mut repo, rule);
         assert!(said.contains("denies") && said.contains(why), "{said}");
@@ -81,21 +76,29 @@ fn a_rule_that_cannot_be_evaluated_denies_says_why_and_shows_no_value() {
 }
 
 #[test]
-fn a_bad_rule_is_a_fault_at_its_character() {
-    let mut repo = web();
-    for (rule, at) in [
-        ("objet.kind", 0),
-        ("1 = 1", 2),
-        ("object.sise()", 7),
-        ("1 < 1Gi", 4),
+fn an_ambiguous_rule_without_a_language_is_rejected_and_an_active_one_denies() {
+    for rule in [
+        "duration(object.spec.stop.grace) > 1000",
+        "quantity('7') / 8 == 0.875",
+        "0.1 + 0.2 == 0.3",
+        "8 * quantity('1') > 1",
+        "1 < quantity('2')",
+        "int(quantity('7')) == 7",
+        "!(object.spec.resources.cpus in [4, 8])",
+        "object.metadata.name.matches('^.{1,5}$')",
     ] {
-        repo.write("p.yaml", &policy("p", rule, ""));
+        for language in ["", "language: legacy"] {
+            let mut repo = web();
+            repo.write("p.yaml", &policy("p", rule, language));
+            let desired = repo.load(None);
+            let hint = &only_fault(&desired, Code::BadValue).hint;
+            assert!(hint.contains("add `language: cel`"), "{rule}: {hint}");
+        }
+        let mut repo = web();
+        repo.loader.set_external_policies(in_force(rule));
         let desired = repo.load(None);
-        let fault = only_fault(&desired, Code::BadValue);
-        assert_eq!(
-            (&*fault.file, fault.line, fault.column),
-            ("p.yaml", 5, 10 + at)
-        );
+        let message = &only_fault(&desired, Code::PolicyDenies).message;
+        assert!(message.contains("needs `language: cel`"), "{message}");
     }
 }
 

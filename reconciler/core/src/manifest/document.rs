@@ -1,5 +1,6 @@
 //! Converts a loaded object back to a manifest document.
 
+use kelson_model::object::DesiredObject;
 use kelson_model::report::API_VERSION;
 use serde_json::{Value, json};
 
@@ -10,18 +11,7 @@ use super::yaml::spans::Spans;
 impl LoadedObject {
     /// The normalized document with all defaults, as a Policy sees it.
     pub fn document(&self) -> Value {
-        let desired = &self.desired;
-        json!({
-            "apiVersion": API_VERSION,
-            "kind": desired.key.kind,
-            "metadata": {
-                "name": desired.key.name,
-                "namespace": desired.key.namespace,
-                "labels": desired.labels,
-                "lifecycle": desired.lifecycle,
-            },
-            "spec": desired.spec.value(),
-        })
+        document_of(&self.desired)
     }
 
     /// The document with its ignored fields set to null, since git does not determine their values.
@@ -41,6 +31,21 @@ impl LoadedObject {
         retain_explicit(&mut document, "", &self.spans);
         document
     }
+}
+
+/// An object as a manifest document.
+pub(super) fn document_of(desired: &DesiredObject) -> Value {
+    json!({
+        "apiVersion": API_VERSION,
+        "kind": desired.key.kind,
+        "metadata": {
+            "name": desired.key.name,
+            "namespace": desired.key.namespace,
+            "labels": desired.labels,
+            "lifecycle": desired.lifecycle,
+        },
+        "spec": desired.spec.value(),
+    })
 }
 
 fn retain_explicit(value: &mut Value, at: &str, spans: &Spans) {

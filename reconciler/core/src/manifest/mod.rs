@@ -61,7 +61,7 @@ pub use overlay::{
     Layout, ManifestListing, ManifestTree, OVERLAY, OverlaySelector, amended, is_within,
 };
 pub use pointer::join as pointer_join;
-pub use policy::Policies;
+pub use policy::{Policies, denials};
 pub use scale::scaled;
 pub use schema::editor::editor_schema;
 pub use schema::kinds::{FrameworkScope, Kinds, KindsError};

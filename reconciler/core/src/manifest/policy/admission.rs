@@ -1,7 +1,7 @@
-//! Evaluates the applicable policies for the objects of a commit.
+//! Evaluates the applicable policies for the objects of a commit, and for manual changes.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use kelson_model::code::Code;
 use kelson_model::declared::{POLICY, declares_source};
@@ -9,9 +9,10 @@ use kelson_model::object::{DesiredObject, Namespace, ObjectKey, Origin};
 use kelson_model::source::{Fault, Related};
 use kelson_model::spec::Spec;
 
-use super::language::{Compiled, Subject};
+use super::cel_rules::{Object, Program};
 use super::schema::{Action, PolicySpec};
 use crate::manifest::diagnostics::error::sort_and_truncate;
+use crate::manifest::document::document_of;
 use crate::manifest::loading::commit::{LoadedCommit, LoadedObject, diagnostic_at};
 
 /// Maximum number of policies per commit.
@@ -44,8 +45,9 @@ pub struct Policies {
 struct Policy {
     key: ObjectKey,
     spec: PolicySpec,
-    /// An active policy may fail to compile if it was written for another version of Kelson.
-    rule: Result<Compiled, String>,
+    /// Compiled at its first use. That may fail for an active policy that was written for another
+    /// version of Kelson.
+    rule: OnceLock<Result<Program, String>>,
     origin: Option<Origin>,
     is_cluster_wide: bool,
 }
@@ -135,8 +137,8 @@ impl Policies {
             return Vec::new();
         };
         self.evaluated += 1;
-        let value = Subject::new(object.document());
-        let later = object.without_ignored().map(Subject::new);
+        let value = Object::new(&object.document());
+        let later = object.without_ignored().map(|it| Object::new(&it));
         let mut found = Vec::new();
         for action in [Action::Deny, Action::Warn] {
             let asked = about.iter().filter(|it| it.spec.action == action);
@@ -148,6 +150,21 @@ impl Policies {
         }
         found
     }
+}
+
+/// Evaluates active policies for one object, and returns those that deny it with their messages.
+pub fn denials<'a>(
+    policies: impl Iterator<Item = (&'a ObjectKey, &'a Spec)>,
+    object: &DesiredObject,
+) -> Vec<(ObjectKey, String)> {
+    let policies = policies.map(|(key, spec)| Policy::new(&(key.clone(), spec.clone(), None)));
+    let about: Vec<Policy> = policies.filter(|it| it.applies_to(object)).collect();
+    let steps = STEPS_PER_OBJECT / about.len().max(1);
+    let value = Object::new(&document_of(object));
+    let denying = about.iter().filter(|it| it.spec.action == Action::Deny);
+    denying
+        .filter_map(|it| Some((it.key.clone(), it.check(&object.key, &value, steps)?.1)))
+        .collect()
 }
 
 fn too_many(policy: &LoadedObject) -> Fault {
@@ -162,10 +179,7 @@ impl Policy {
         let spec: PolicySpec = serde_json::from_str(spec.text()).unwrap_or_default();
         Self {
             key: key.clone(),
-            rule: spec
-                .language
-                .compile(&spec.rule)
-                .map_err(|error| error.message),
+            rule: OnceLock::new(),
             spec,
             origin: origin.clone(),
             is_cluster_wide: key.namespace == Namespace::default_namespace(),
@@ -185,8 +199,16 @@ impl Policy {
             && labels.all(|(name, value)| object.labels.get(name) == Some(value))
     }
 
-    fn violation(&self, object: &LoadedObject, value: &Subject, steps: usize) -> Option<Fault> {
-        let rule = self.rule.as_ref().map_err(String::clone);
+    /// The code, message and hint if the rule is false for an object, or cannot be evaluated.
+    fn check(
+        &self,
+        key: &ObjectKey,
+        value: &Object,
+        steps: usize,
+    ) -> Option<(Code, String, String)> {
+        let compile = || Program::compile(&self.spec.rule, self.spec.language);
+        let rule = self.rule.get_or_init(|| compile().map_err(|it| it.message));
+        let rule = rule.as_ref().map_err(String::clone);
         let (why, hint) = match rule.and_then(|rule| rule.holds(value, steps)) {
             Ok(true) => return None,
             Ok(false) => (
@@ -205,7 +227,11 @@ impl Policy {
             Action::Deny => (Code::PolicyDenies, "denies"),
             Action::Warn => (Code::PolicyWarns, "warns of"),
         };
-        let message = format!("{} {does} {}: {why}", self.key, object.desired.key);
+        Some((code, format!("{} {does} {key}: {why}", self.key), hint))
+    }
+
+    fn violation(&self, object: &LoadedObject, value: &Object, steps: usize) -> Option<Fault> {
+        let (code, message, hint) = self.check(&object.desired.key, value, steps)?;
         let hint = hint.split_whitespace().collect::<Vec<_>>().join(" ");
         let hint = match hint.char_indices().nth(MAX_HINT) {
             Some((end, _)) => format!("{}…", hint.get(..end).unwrap_or_default()),

@@ -7,8 +7,7 @@ use kelson_model::object::Namespace;
 use serde::Deserialize;
 use serde_json::{Value, json};
 
-use super::language::Language;
-use super::legacy_parser::MAX_LENGTH;
+use super::cel_rules::{Language, MAX_LENGTH, Program};
 use crate::manifest::diagnostics::error::SpanError;
 use crate::manifest::yaml::tree::{Content, Node};
 
@@ -46,7 +45,7 @@ pub(crate) fn policy_schema() -> Value {
             },
             // A default would change the stored specification of existing policies.
             "language": {
-                "description": "The language of the rule. Default: legacy, a frozen dialect of CEL.",
+                "description": "Rules are always CEL. Without `cel`, one that had another meaning in earlier releases is rejected.",
                 "type": "string", "enum": ["cel", "legacy"],
             },
             "rule": {
@@ -99,13 +98,13 @@ pub(crate) fn rule_error(document: &Node) -> Option<SpanError> {
     let node = document.at("/spec/rule")?;
     let text = node.as_text()?;
     let language = match document.at("/spec/language").and_then(Node::as_text) {
-        None | Some("legacy") => Language::Legacy,
+        None | Some("legacy") => Language::Undeclared,
         Some(_) => Language::Cel,
     };
-    let error = language.compile(text).err()?;
+    let error = Program::compile(text, language).err()?;
     let message = format!("spec.rule, character {}: {}", error.at + 1, error.message);
-    let hint = match language == Language::Legacy && Language::Cel.compile(text).is_ok() {
-        true => "this is valid CEL: add `language: cel`",
+    let hint = match Program::compile(text, Language::Cel).is_ok() {
+        true => "earlier releases gave it another meaning: check the rule, and add `language: cel`",
         false => "see docs/gitops/policies.md for the rule syntax",
     };
     let mut span_error = SpanError::at_value(Code::BadValue, node, message, hint);

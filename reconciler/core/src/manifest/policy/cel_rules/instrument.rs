@@ -9,8 +9,9 @@ use cel::{Context, Env, IdedExpr, Value};
 
 use super::meter::{self, BYTES_PER_STEP};
 use super::patterns::{self, Patterns};
-use super::quantity;
+use super::program::Language;
 use super::values::OBJECT;
+use super::{ambiguity, amounts, quantity};
 use crate::manifest::yaml::tree::truncate;
 
 /// Maximum depth of the syntax tree, after macros are expanded.
@@ -40,16 +41,20 @@ pub(super) struct Instrumenter<'a> {
     nodes: i64,
     pub(super) deepest: u16,
     pub(super) patterns: Patterns,
+    language: Language,
+    pub(super) ordered_amount: Option<(String, &'static str)>,
 }
 
 impl<'a> Instrumenter<'a> {
-    pub(super) fn new(env: &'a Arc<Env>) -> Self {
+    pub(super) fn new(env: &'a Arc<Env>, language: Language) -> Self {
         Self {
             env,
             locals: Vec::new(),
             nodes: 0,
             deepest: 0,
             patterns: Patterns::default(),
+            language,
+            ordered_amount: None,
         }
     }
 
@@ -147,6 +152,11 @@ impl<'a> Instrumenter<'a> {
             (call.func_name, call.target) = (name, None);
         }
         self.check_function(id, call)?;
+        let is_undeclared = self.language == Language::Undeclared;
+        if let Some(what) = ambiguity::construct(call).filter(|_| is_undeclared) {
+            return Err((id, format!("{what} needs `language: cel`")));
+        }
+        self.ordered_amount = self.ordered_amount.take().or_else(|| ordered_amount(call));
         if let Some(target) = &mut call.target {
             self.metered(target, depth)?;
         }
@@ -158,6 +168,8 @@ impl<'a> Instrumenter<'a> {
             }
         }
         let replacement = match call.func_name.as_str() {
+            EQUALS if is_undeclared => quantity::TYPED_EQUALS,
+            NOT_EQUALS if is_undeclared => quantity::TYPED_DIFFERS,
             EQUALS => quantity::EQUALS,
             NOT_EQUALS => quantity::DIFFERS,
             name if meter::is_priced(name) => {
@@ -217,6 +229,19 @@ impl<'a> Instrumenter<'a> {
         it.iter_range = call_of(meter::RANGE, vec![take(&mut it.iter_range), steps]);
         Ok(())
     }
+}
+
+/// A quoted amount next to an ordering operator, and the function that converts it to a number.
+fn ordered_amount(call: &CallExpr) -> Option<(String, &'static str)> {
+    let is_ordering = ambiguity::ORDERING.contains(&call.func_name.as_str());
+    let mut operands = call.args.iter().filter(|_| is_ordering);
+    operands.find_map(|it| match &it.expr {
+        Expr::Literal(LiteralValue::String(text)) => Some((
+            truncate(text.inner()),
+            amounts::conversion_of(text.inner())?,
+        )),
+        _ => None,
+    })
 }
 
 pub(super) fn too_deep() -> String {

@@ -8,8 +8,8 @@ use cel::common::value::{CowVal, Val};
 use regex::{Regex, RegexBuilder};
 
 use super::meter::Meter;
+use super::pattern_size::{UNIT_BYTES, compile_smallest};
 use super::values::{Evaluated, int_at, no_overload, string_at};
-use crate::manifest::policy::pattern_size::{UNIT_BYTES, compile_smallest};
 
 pub(super) const FUNCTIONS: [&str; 3] = ["matches", "find", "findAll"];
 

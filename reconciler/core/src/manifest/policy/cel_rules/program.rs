@@ -4,20 +4,41 @@ use std::sync::Arc;
 
 use cel::common::types::CelBool;
 use cel::{ExecutionError, IdedExpr, ParseErrors, Value};
+use serde::Deserialize;
 
 use super::instrument::{Instrumenter, MAX_DEPTH, too_deep};
 use super::library::environment;
 use super::meter::Meter;
 use super::patterns::Patterns;
 use super::values::Object;
-use crate::manifest::policy::legacy_parser::MAX_LENGTH;
-use crate::manifest::policy::tokens::RuleError;
 use crate::manifest::yaml::tree::truncate;
 
 /// Stack sizes in bytes, for unoptimized builds. Only the pages in use are allocated.
 const PARSER_STACK: usize = 64 << 20;
 const BASE_STACK: usize = 512 << 10;
 const STACK_PER_LEVEL: usize = 192 << 10;
+
+/// Maximum length of a rule, in characters.
+pub(crate) const MAX_LENGTH: usize = 2048;
+
+/// `spec.language` of a Policy. Every rule is evaluated as CEL.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Deserialize)]
+pub(crate) enum Language {
+    /// The rule may have been written for another dialect, so it must not be ambiguous.
+    #[default]
+    #[serde(rename = "legacy")]
+    Undeclared,
+    #[serde(rename = "cel")]
+    Cel,
+}
+
+/// A compile error in a rule.
+#[derive(Debug)]
+pub(crate) struct RuleError {
+    /// The offset in characters.
+    pub(crate) at: usize,
+    pub(crate) message: String,
+}
 
 /// A compiled rule.
 #[derive(Debug)]
@@ -26,10 +47,12 @@ pub(crate) struct Program {
     root: IdedExpr,
     patterns: Arc<Patterns>,
     stack: usize,
+    /// The first amount that is ordered as a string, and the function that converts it.
+    pub(crate) ordered_amount: Option<(String, &'static str)>,
 }
 
 impl Program {
-    pub(crate) fn compile(source: &str) -> Result<Self, RuleError> {
+    pub(crate) fn compile(source: &str, language: Language) -> Result<Self, RuleError> {
         if source.chars().count() > MAX_LENGTH {
             let message = format!("a rule has at most {MAX_LENGTH} characters");
             return Err(RuleError { at: 0, message });
@@ -39,7 +62,7 @@ impl Program {
             let parser = env.parser().max_recursion_depth(MAX_DEPTH);
             let parsed = parser.parse_with_source_info(source);
             let (mut root, info) = parsed.map_err(|errors| syntax_error(source, &errors))?;
-            let mut instrumenter = Instrumenter::new(env);
+            let mut instrumenter = Instrumenter::new(env, language);
             instrumenter
                 .metered(&mut root, 0)
                 .map_err(|(node, message)| {
@@ -53,6 +76,7 @@ impl Program {
             Ok(Self {
                 source: source.to_owned(),
                 root,
+                ordered_amount: instrumenter.ordered_amount,
                 patterns: Arc::new(instrumenter.patterns),
                 stack: BASE_STACK + STACK_PER_LEVEL * usize::from(instrumenter.deepest),
             })

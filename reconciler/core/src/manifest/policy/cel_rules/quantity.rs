@@ -5,16 +5,19 @@ use std::cmp::Ordering;
 
 use cel::common::functions::Function;
 use cel::common::traits::{Adder, Comparer, Divider, Multiplier, Subtractor};
-use cel::common::types::{CelBool, CelDouble, CelInt, DYN_TYPE, Kind, Type};
+use cel::common::types::{CelBool, CelDouble, CelInt, CelNull, DYN_TYPE, Kind, Type};
 use cel::common::value::{CowVal, StaticVal, Val};
 use cel::{DeclarationError, Env, ExecutionError};
 
+use super::amounts::{self, ONE};
 use super::values::{Args, Evaluated, from_json, no_overload, string_at};
-use crate::manifest::policy::value::{ONE, Value};
 
 /// Replace `==` and `!=`, for which the crate asks only the left operand.
 pub(super) const EQUALS: &str = "@equals";
 pub(super) const DIFFERS: &str = "@differs";
+/// The same for a rule without `language`, in which different types are ambiguous, and an error.
+pub(super) const TYPED_EQUALS: &str = "@typedEquals";
+pub(super) const TYPED_DIFFERS: &str = "@typedDiffers";
 
 static QUANTITY: Type = quantity_type();
 
@@ -27,11 +30,17 @@ const fn quantity_type() -> Type {
 struct Quantity(i128);
 
 pub(super) fn declare(env: &mut Env) -> Result<(), DeclarationError> {
-    let functions: [(&str, usize, Function); 4] = [
+    let functions: [(&str, usize, Function); 6] = [
         ("quantity", 1, |args| result("quantity", parse(&args))),
         ("isQuantity", 1, |args| boolean(parse(&args).is_some())),
         (EQUALS, 2, |args| boolean(are_equal(&args))),
         (DIFFERS, 2, |args| boolean(!are_equal(&args))),
+        (TYPED_EQUALS, 2, |args| {
+            boolean(are_equal(same_type(&args)?))
+        }),
+        (TYPED_DIFFERS, 2, |args| {
+            boolean(!are_equal(same_type(&args)?))
+        }),
     ];
     let methods: [(&str, usize, Function); 9] = [
         ("add", 1, |args| {
@@ -70,7 +79,7 @@ pub(super) fn declare(env: &mut Env) -> Result<(), DeclarationError> {
 
 fn parse(args: &[CowVal<'_, '_>]) -> Option<i128> {
     match string_at(args, 0) {
-        Some(text) => Value::quantity(text)?.millionths(),
+        Some(text) => amounts::quantity(text),
         None => at(args, 0).ok(),
     }
 }
@@ -80,6 +89,25 @@ fn are_equal(args: &[CowVal<'_, '_>]) -> bool {
         [left, right] if right.downcast_ref::<Quantity>().is_some() => right.equals(&**left),
         [left, right] => left == right,
         _ => false,
+    }
+}
+
+/// Returns two operands if both are numbers, either is null, or they have one type.
+fn same_type<'a, 'b, 'v>(
+    args: &'a [CowVal<'b, 'v>],
+) -> Result<&'a [CowVal<'b, 'v>], ExecutionError> {
+    let names = Vec::from_iter(args.iter().map(|it| it.get_type().name()));
+    let are_numbers = at(args, 0).is_ok() && at(args, 1).is_ok();
+    match names.as_slice() {
+        [want, got]
+            if want != got && !are_numbers && !names.contains(&CelNull::cel_type().name()) =>
+        {
+            Err(ExecutionError::UnexpectedType {
+                got: (*got).to_owned(),
+                want: (*want).to_owned(),
+            })
+        }
+        _ => Ok(args),
     }
 }
 
@@ -103,10 +131,7 @@ fn millionths(value: &dyn Val) -> Result<i128, ExecutionError> {
     } else if let Some(int) = value.downcast_ref::<CelInt>() {
         Ok(i128::from(*int.inner()) * ONE)
     } else if let Some(double) = value.downcast_ref::<CelDouble>() {
-        let rounded = Value::number(&format!("{:.6}", double.inner()));
-        rounded
-            .and_then(|it| it.millionths())
-            .ok_or_else(|| invalid("quantity"))
+        amounts::number(&format!("{:.6}", double.inner())).ok_or_else(|| invalid("quantity"))
     } else {
         Err(ExecutionError::UnexpectedType {
             got: value.get_type().name().to_owned(),
