@@ -38,7 +38,7 @@ pub(super) fn public_fields(kind: ConfigKind) -> &'static [&'static str] {
             "environment",
             "branch",
         ],
-        ConfigKind::Git => &["url", "sources", "ca.pem", "known_hosts"],
+        ConfigKind::Git => &["url", "sources", "ca.pem", "known_hosts", "insecure"],
         ConfigKind::Webhook => &[],
         ConfigKind::Prometheus => &["url", "namespaces", "ca.pem"],
         ConfigKind::Registry => &["mirrors", "insecure", "ca.pem", "namespaces"],
@@ -203,6 +203,10 @@ fn validate_git(values: &ConfigValues) -> Result<(), String> {
     ensure(
         has("url"),
         "`url` is required: the URL prefixes that may receive the credentials",
+    )?;
+    ensure(
+        matches!(values.get("insecure"), None | Some("true" | "false")),
+        "`insecure` must be true or false",
     )?;
     let has_password = |url: &str| {
         let authority = url.split('/').nth(2).and_then(|it| it.split_once('@'));

@@ -53,7 +53,7 @@ impl NamespaceScope {
                 true => json!([]),
                 false => json!([key.namespace, self.0]),
             };
-            let spec = json!({"may": {"kinds": kinds, "namespaces": namespaces, "tcpPorts": [0], "authUrls": ["*"], "backupUrls": ["*"], "hostAccess": true}});
+            let spec = json!({"may": {"kinds": kinds, "namespaces": namespaces, "urls": ["*"], "tcpPorts": [0], "authUrls": ["*"], "backupUrls": ["*"], "hostAccess": true}});
             ObservedObject::assumed(key, spec.into(), MANUAL_OWNER)
         };
         let hidden = mirror

@@ -1,10 +1,10 @@
 //! Configures how git authenticates to a repository: with named credentials, with a
 //! secret, or with the member's own git configuration.
 //!
-//! *Guarantees.* Named credentials are sent only to the URLs that they list. No secret
-//! appears in an argument. There are no prompts, and unknown hosts are rejected. Files are read on
-//! each use, so a new token needs no restart. For a tenant, git sees none of the member user's
-//! configuration.
+//! *Guarantees.* Named credentials are sent only to the URLs that they list, and leave the host
+//! unencrypted only with `insecure`. No secret appears in an argument. There are no prompts, and
+//! unknown hosts are rejected. Files are read on each use, so a new token needs no restart. For a
+//! tenant, git sees none of the member user's configuration.
 
 use std::fs::File;
 use std::path::{Path, PathBuf};
@@ -213,6 +213,12 @@ impl<'a> Access<'a> {
             git = credentials.configure(git);
         }
         if let Some(origin) = origin {
+            if self.location.is_cleartext() {
+                // The member's own helpers have not agreed to an unencrypted connection.
+                git = git
+                    .args(["-c", &format!("credential.{origin}.helper=")])
+                    .env("GIT_ASKPASS", "");
+            }
             git = git.args(["-c", &format!("credential.{origin}.helper={LAST_HELPER}")]);
         }
         git
@@ -292,6 +298,15 @@ fn check_scope(
     Ok(())
 }
 
+/// Checks that named credentials stay encrypted, unless their setting `insecure` waives that.
+fn check_transport(location: &Location, insecure: Option<&str>) -> Result<(), String> {
+    if location.is_cleartext() && insecure != Some("true") {
+        let fix = "use an https or ssh URL, or set `insecure` to true in them";
+        return Err(format!("would be sent unencrypted: {fix}"));
+    }
+    Ok(())
+}
+
 fn to_memory_file(text: &str) -> Result<File, String> {
     let file = in_memory(Secret::new([text, "\n"].concat()).expose().as_bytes());
     file.map_err(|error| format!("cannot be passed to git: {error}"))
@@ -313,6 +328,7 @@ impl Credentials {
             url,
             "field",
         )?;
+        check_transport(location, entry.get("insecure"))?;
         if let Some(error) = &entry.error {
             return Err(format!("are unavailable: {error}"));
         }
@@ -357,6 +373,7 @@ impl Credentials {
             url,
             "file",
         )?;
+        check_transport(location, read("insecure")?.as_ref().map(Secret::expose))?;
         let needed = ["identity", "known_hosts"];
         let missing = needed.iter().find(|name| !directory.join(name).exists());
         if let (Location::Ssh, Some(name)) = (location, missing) {

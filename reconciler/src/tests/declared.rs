@@ -38,7 +38,10 @@ fn declared(url: &str, may: Option<Value>) -> Declarations {
 #[test]
 fn a_restricted_declarer_fetches_as_a_tenant_and_its_removal_lifts_no_url_restriction() {
     let reach = |all: Declarations| access_identities(&all).remove("Source/shop/own").unwrap();
-    let (url, narrow) = ("https://forge/shop", json!({"namespaces": ["shop"]}));
+    let (url, narrow) = (
+        "https://forge/shop",
+        json!({"namespaces": ["shop"], "urls": ["*"]}),
+    );
     for owner in ["dev", "hand"] {
         let mut all = declared(url, None);
         all.get_mut("Source/shop/own").unwrap().owner = owner.to_owned();
@@ -52,11 +55,16 @@ fn a_restricted_declarer_fetches_as_a_tenant_and_its_removal_lifts_no_url_restri
         reach(declared(url, Some(narrow))),
         Ok(AccessIdentity::AsTenant)
     );
-    let elsewhere = reach(declared(url, Some(json!({"urls": ["https://other"]}))));
-    assert!(matches!(
-        elsewhere,
-        Err(RemoteError::InvalidDeclaration { .. })
-    ));
+    for may in [
+        json!({"urls": ["https://other"]}),
+        json!({"namespaces": ["shop"]}),
+    ] {
+        let denied = reach(declared(url, Some(may)));
+        assert!(matches!(
+            denied,
+            Err(RemoteError::InvalidDeclaration { .. })
+        ));
+    }
     let orphan = reach(declared(url, None));
     assert!(matches!(orphan, Err(RemoteError::Orphaned(_))));
 }

@@ -97,3 +97,21 @@ async fn an_entry_has_an_ssh_key() {
     ];
     assert_eq!(fetch(&origin, &url, &entry).await, Ok(commit));
 }
+
+#[tokio::test]
+async fn credentials_leave_loopback_unencrypted_only_if_they_allow_it() {
+    let origin = Origin::new();
+    let (commit, forge) = (origin.commit("1"), Forge::start(&origin, "http").await);
+    let url = format!("{}/closed/shop", forge.origin);
+    // This spelling reaches the same server, but is not recognized as loopback.
+    let remote = url.replace("127.0.0.1", "127.1");
+    let entry = [("url", &*remote), ("token", TOKEN), ("insecure", "true")];
+    let error = fetch(&origin, &remote, &entry[..2]).await.unwrap_err();
+    assert!(error.to_string().contains("sent unencrypted"), "{error}");
+    assert_eq!(forge.requests(), "");
+    assert_eq!(fetch(&origin, &remote, &entry).await, Ok(commit.clone()));
+    assert_eq!(
+        fetch(&origin, &url, &[("url", &url), entry[1]]).await,
+        Ok(commit)
+    );
+}

@@ -310,7 +310,7 @@ pub struct Scope {
     pub kinds: Vec<String>,
     /// Further namespaces, with their descendants, whose objects it may depend on.
     pub depend_on: Vec<Namespace>,
-    /// The allowed URL prefixes of the Sources that it declares; empty for any.
+    /// The allowed URL prefixes of the Sources that it declares; `*` for any.
     pub urls: Vec<String>,
     /// The ports on which its Routes may listen; 0 for any.
     #[serde(skip_serializing_if = "Vec::is_empty")]
@@ -506,10 +506,12 @@ impl Tenancy {
         })
     }
 
-    /// Why it may not declare a Source with this URL, if so. The message omits the URL.
+    /// Why it may not declare a Source with this URL, if so. The message omits the URL. A source
+    /// that has every namespace is no tenant, and is restricted only by a list of its own.
     pub fn url_denial(&self, url: &str) -> Option<String> {
-        let (declaring, _) = self.chain.iter().find(|(_, permissions)| {
-            !permissions.urls.is_empty() && !permissions.urls.iter().any(|it| has_prefix(url, it))
+        let (declaring, _) = self.chain.iter().find(|(_, may)| {
+            let is_restricted = may.namespaces.is_some() || !may.urls.is_empty();
+            is_restricted && !may.urls.iter().any(|it| it == "*" || has_prefix(url, it))
         })?;
         let name = source_name(declaring);
         Some(format!("{name} may not fetch a repository from this URL"))

@@ -42,6 +42,14 @@ pub fn check_git(git: &Git) -> Vec<FieldViolation> {
             let message = "`auth` and `credentials` are mutually exclusive";
             found.push(violation("auth", message, "keep one of the two"));
         }
+        if Location::parse(&git.url).is_ok_and(|it| it.is_cleartext()) {
+            let hint = "use an https or ssh URL, or `credentials` that have `insecure=true`";
+            found.push(violation(
+                "auth",
+                "the secret would be sent unencrypted",
+                hint,
+            ));
+        }
         if Location::parse(&git.url) == Ok(Location::Ssh) && auth.known_hosts.is_none() {
             let hint = "add `knownHosts` with the output of `ssh-keyscan HOST`";
             found.push(violation(

@@ -78,6 +78,19 @@ impl Location {
         }
     }
 
+    /// Whether a password would cross a network unencrypted.
+    pub fn is_cleartext(&self) -> bool {
+        let Self::Http(origin) = self else {
+            return false;
+        };
+        let host = origin
+            .strip_prefix("http://")
+            .and_then(host_of)
+            .unwrap_or_default();
+        let address = host.trim_matches(['[', ']']).parse::<core::net::IpAddr>();
+        host != "localhost" && !address.is_ok_and(|it| it.is_loopback())
+    }
+
     /// The user name in a valid URL.
     pub fn user_in(url: &str) -> Option<String> {
         let (_, authority, _) = split(url)?;

@@ -124,7 +124,7 @@ fn schema(title: &str, description: &str, required: &str, mut own: Value) -> Val
                     "items": {"type": "string", "format": "namespace"},
                 },
                 "urls": {
-                    "description": "Allowed URL prefixes for nested Sources. Default: any.",
+                    "description": "Allowed URL prefixes for nested Sources; * allows all. Default: none, unless it has every namespace.",
                     "type": "array", "minItems": 1, "maxItems": 64,
                     "items": {"type": "string", "minLength": 1, "maxLength": 1024},
                 },
