@@ -35,6 +35,7 @@ mod version;
 
 pub use backups::{BackupJob, BackupPlanner, BackupWork, RestoredSeries};
 pub use configuration::apply::run_configuration;
+pub use handle::admission::PolicyEvaluator;
 pub use handle::config::{BuiltIn, KernelConfig, MemberIdentity};
 pub use handle::kernel::{Kernel, KernelError};
 pub use handle::proposals::SubmitError;

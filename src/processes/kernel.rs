@@ -206,6 +206,7 @@ async fn run_member(
             "without --repo, only declared sources are synced while this member is the leader"
         );
     }
+    member.check_policies_with(kelson_reconciler_server::policy_denials);
     if let Some(acceptor) = network.acceptor {
         api::spawn_acceptor(&member, acceptor);
     }

@@ -11,7 +11,7 @@ use kelson_testkit::manifest::service;
 use kelson_testkit::{Cli, Members, TestRepo, programs};
 use serde_json::{Value, json};
 
-use crate::cluster::{file, text};
+use crate::cluster::{Cluster, file, text};
 
 const PIPELINE: &str = include_str!("../../examples/pipelines/github.yml");
 const POLICY: &str = "apiVersion: kelson/v1
@@ -130,4 +130,48 @@ fn a_pipeline_keeps_one_comment_with_the_plan_and_fails_where_a_policy_denies() 
             "{told}"
         );
     }
+
+    let operator = members.token(&["--role", "operator", "--name", "team"]);
+    let anonymous = Cli::new(
+        programs::kelson().unwrap(),
+        Some(members.addresses()),
+        repo.path(),
+    );
+    let mut set = anonymous.command(&["set", "web", "-n", "shop", "spec.instances=3", "--anyway"]);
+    let denied = set.env("KELSON_TOKEN", operator.unwrap()).output().unwrap();
+    let denied = String::from_utf8_lossy(&denied.stderr);
+    assert!(
+        denied.contains(Code::Denied.id()) && denied.contains("admin"),
+        "{denied}"
+    );
+}
+
+#[test]
+fn a_policy_binds_edits_and_rollbacks_unless_an_administrator_overrides_it() {
+    let web = |text| service("web").instances(0).text(text);
+    let (cluster, _) = Cluster::with(&[("web", web("old"))]);
+    cluster.commit("web", &web("new"));
+    let rule = "object.spec.instances <= 2 && !object.spec.run.args.exists(it, it.contains('old'))";
+    let policy = POLICY.replace("object.spec.instances <= 2", rule);
+    let commit = cluster
+        .repo
+        .commit_file(&file("modest"), policy, "a policy");
+    cluster.dev.settle(&commit.unwrap()).unwrap();
+    let run = |line: &str, is_denied: bool| {
+        let words = Vec::from_iter(line.split(' ').chain(["-n", "shop"]));
+        let outcome = cluster.dev.run(&words).unwrap();
+        assert_eq!(outcome.code != Some(0), is_denied, "{line}: {outcome}");
+        assert_eq!(
+            outcome.stderr.contains(Code::PolicyDenies.id()),
+            is_denied,
+            "{outcome}"
+        );
+    };
+    run("rollout undo web --to 1 --yes", true);
+    run("suspend web --reason test", false);
+    run("set web spec.instances=1", false);
+    run("set web spec.instances=4", true);
+    run("set web spec.instances=4 --anyway", false);
+    run("set web spec.instances=5", true);
+    run("set web spec.instances=3", false);
 }

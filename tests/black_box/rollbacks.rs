@@ -118,6 +118,7 @@ fn plans_warn_of_a_detached_volume_and_of_an_undo_that_ends() {
     let (cluster, _) = Cluster::with(&[("web", web(&["cache"]))]);
     let added = cluster.commit("web", &web(&["cache", "data"]));
     cluster.dev.settle(&added).unwrap();
+    run(&cluster, "set web -n shop spec.volumes.1.name=files", 5);
     let source_plan = || run(&cluster, "rollback --reason x --dry-run", 0);
     assert!(!source_plan().contains("ends the undo"));
     let plan = run(&cluster, "rollout undo web -n shop", 1);

@@ -225,7 +225,18 @@ impl Client {
     /// No member can be reached, or the kernel refuses. Nothing has changed then, unless the
     /// outcome is still unknown.
     pub async fn submit(&self, request: Request) -> Result<Done, ClientError> {
-        const PATH: &str = "/v1/requests";
+        self.submit_edit(request, false).await
+    }
+
+    /// Like [`Self::submit`]. With `anyway`, an administrator overrides the Policies.
+    ///
+    /// # Errors
+    /// Those of [`Self::submit`].
+    pub async fn submit_edit(&self, request: Request, anyway: bool) -> Result<Done, ClientError> {
+        let path = match anyway {
+            true => "/v1/requests?anyway=true",
+            false => "/v1/requests",
+        };
         let since = self.since.get_or_try_init(|| async {
             let parsed: Beginning = self.get_as("/v1/client", &[]).await?;
             Ok::<_, ClientError>(parsed.since)
@@ -246,7 +257,7 @@ impl Client {
                 let sent = transport::send(
                     &self.address,
                     Method::POST,
-                    PATH,
+                    path,
                     Some(&body),
                     RESPONSE_TIMEOUT,
                 );
@@ -276,7 +287,7 @@ impl Client {
             }
             None => {
                 let value = self.accepted(received)?;
-                self.parsed(PATH, value)
+                self.parsed(path, value)
             }
         }
     }

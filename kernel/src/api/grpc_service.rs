@@ -20,6 +20,7 @@ use tonic::{Request, Response, Status, Streaming};
 
 use crate::api::auth::access_control::deny;
 use crate::api::watch;
+use crate::handle::admission::OnDenial;
 use crate::handle::kernel::Kernel;
 use crate::replication::blobs::put::PutError;
 use crate::storage::blob_store::{BlobError, MAX_BLOB};
@@ -118,6 +119,7 @@ pub(crate) async fn submit(
     kernel: &Kernel,
     who: &Requester,
     json: &[u8],
+    on_denial: OnDenial,
 ) -> Result<Answer, Status> {
     let submission: Submission = serde_json::from_slice(json).map_err(|error| {
         Status::invalid_argument(format!("the request cannot be read: {error}"))
@@ -127,13 +129,16 @@ pub(crate) async fn submit(
             "a client name must be 1 to 64 bytes",
         ));
     }
-    let reply = kernel.submit_for(who, submission).await.map_err(|error| {
-        if error.is_retryable() {
-            Status::aborted(error.to_string())
-        } else {
-            Status::unavailable(error.to_string())
-        }
-    })?;
+    let reply = kernel
+        .submit_with(who, submission, on_denial)
+        .await
+        .map_err(|error| {
+            if error.is_retryable() {
+                Status::aborted(error.to_string())
+            } else {
+                Status::unavailable(error.to_string())
+            }
+        })?;
     Ok(client_answer(reply))
 }
 
@@ -177,7 +182,13 @@ impl v1::kernel_server::Kernel for ClientService {
         let execute = move |request: Result<v1::SubmitRequest, Status>| {
             let (kernel, who) = (kernel.clone(), who.clone());
             async move {
-                let answer = submit(&kernel, &who, request?.submission_json.as_bytes()).await?;
+                let answer = submit(
+                    &kernel,
+                    &who,
+                    request?.submission_json.as_bytes(),
+                    OnDenial::Refuse,
+                )
+                .await?;
                 let answer_json = serde_json::to_string(&answer)
                     .map_err(|error| Status::internal(error.to_string()))?;
                 Ok(v1::SubmitAnswer { answer_json })

@@ -143,6 +143,7 @@ pub(crate) struct QueryParams {
     pub(super) store: Option<String>,
     children: bool,
     pub(super) abort: bool,
+    pub(super) anyway: bool,
 }
 
 impl QueryParams {

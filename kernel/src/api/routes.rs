@@ -206,6 +206,7 @@ fn workloads() -> Vec<Route> {
         get::<request::Beginning>("/v1/client", "Start a client session")
             .to(handlers::writes::client),
         post::<request::Submission, request::Answer>("/v1/requests", "Submit a change")
+            .query("anyway:boolean")
             .response(409, "Rejected", json::<request::Answer>())
             .to(handlers::writes::requests),
     ]

@@ -5,6 +5,7 @@ use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, Weak};
 
 use kelson_log_shipping::Shipper;
 use kelson_model::access::Role;
+use kelson_model::config::ReceiverFailure;
 use kelson_model::id::{Digest, Index, MemberId, Revision};
 use kelson_model::request::Refusal;
 use kelson_model::time::{ClusterTime, WallTime};
@@ -16,6 +17,7 @@ use kelson_state::authz::{AccessScope, Authorizer, Requester};
 use kelson_trust::{KeyringFile, TrustError};
 use tokio::sync::watch;
 
+use crate::handle::admission::PolicyEvaluator;
 use crate::handle::cluster_clock::ClusterClock;
 use crate::handle::config::KernelConfig;
 use crate::handle::group_commit::GroupCommit;
@@ -89,6 +91,8 @@ pub(crate) struct Inner {
     rules: watch::Receiver<u64>,
     denial_log: DenialLog,
     local_config: LocalConfig,
+    policy_evaluator: OnceLock<PolicyEvaluator>,
+    receiver_failures: watch::Sender<Vec<ReceiverFailure>>,
     provider: OidcKeyCache,
     host: Arc<dyn SchedulerHost>,
     /// Components that have loaded or have failed permanently.
@@ -169,6 +173,8 @@ impl Kernel {
             provider: OidcKeyCache::default(),
             denial_log: DenialLog::open(&config.data_dir, own_name, Arc::clone(&shipper)),
             local_config: LocalConfig::new(shipper),
+            policy_evaluator: OnceLock::new(),
+            receiver_failures: watch::Sender::default(),
             host,
             components: watch::Sender::default(),
             blobs,
@@ -442,6 +448,20 @@ impl Kernel {
         self.metrics()
             .fetches()
             .record(&self.state(), self.wall(), source, after, found);
+    }
+
+    /// Has manual changes checked against the Policies. Call it before the API is served.
+    pub fn check_policies_with(&self, evaluator: PolicyEvaluator) {
+        self.inner.policy_evaluator.get_or_init(|| evaluator);
+    }
+
+    pub(crate) fn policy_evaluator(&self) -> Option<PolicyEvaluator> {
+        self.inner.policy_evaluator.get().copied()
+    }
+
+    /// The receivers whose last notification failed. The notifier sets them while this member leads.
+    pub fn receiver_failures(&self) -> &watch::Sender<Vec<ReceiverFailure>> {
+        &self.inner.receiver_failures
     }
 
     /// Counts a notification that could not be delivered.

@@ -1,6 +1,7 @@
 //! The `Kernel` handle, through which the layers above read the state, propose commands and reach
 //! agents.
 
+pub(crate) mod admission;
 pub(crate) mod agent_streams;
 pub(crate) mod cluster_clock;
 pub(crate) mod config;

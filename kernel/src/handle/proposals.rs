@@ -21,6 +21,7 @@ use kelson_state::command::{Command, RecordAudit};
 use kelson_state::{Entry, Reply, RequestOrigin, codec as state_codec};
 use tokio::time::{Instant, sleep, timeout_at};
 
+use crate::handle::admission::{self, OnDenial};
 use crate::handle::kernel::Kernel;
 use crate::metrics::Stopwatch;
 use crate::storage::codec::{self, group::GROUPS_SINCE};
@@ -128,7 +129,8 @@ impl Kernel {
         command: Command,
     ) -> Result<Reply, SubmitError> {
         let entry = self.with_unique_client(entry(who.principal(claimed), command));
-        self.authorize_and_execute(who, entry).await
+        self.authorize_and_execute(who, entry, OnDenial::Refuse)
+            .await
     }
 
     /// Audits an operation that does not change the replicated state.
@@ -187,6 +189,16 @@ impl Kernel {
         who: &Requester,
         submission: Submission,
     ) -> Result<Reply, SubmitError> {
+        self.submit_with(who, submission, OnDenial::Refuse).await
+    }
+
+    /// Like [`Self::submit_for`], for a request that may ask to override the Policies.
+    pub(crate) async fn submit_with(
+        &self,
+        who: &Requester,
+        submission: Submission,
+        on_denial: OnDenial,
+    ) -> Result<Reply, SubmitError> {
         let principal = who.principal(submission.principal);
         let client = if has_bug(Bug::AnswerOfAnother) {
             "everybody".to_owned()
@@ -198,7 +210,7 @@ impl Kernel {
             since: Some(submission.since),
             ..entry(principal, submission.request.into())
         };
-        match self.authorize_and_execute(who, entry).await {
+        match self.authorize_and_execute(who, entry, on_denial).await {
             // A retry cannot succeed, so return a final refusal.
             Err(SubmitError::Propose(ProposeError::TooLarge { bytes })) => {
                 Ok(Reply::Refused(too_large(bytes)))
@@ -260,6 +272,7 @@ impl Kernel {
         &self,
         who: &Requester,
         mut entry: Entry,
+        on_denial: OnDenial,
     ) -> Result<Reply, SubmitError> {
         for _ in 0..MAX_AUTHORIZATION_ATTEMPTS {
             let state = self.state();
@@ -270,6 +283,10 @@ impl Kernel {
                 return Ok(Reply::Refused(refusal));
             }
             if let Some(refusal) = crate::handle::volume_owner::refusal(&state, &entry.command) {
+                return Ok(Reply::Refused(refusal));
+            }
+            let denial = admission::refusal(self, who, &state, &entry.command, on_denial);
+            if let Some(refusal) = denial.await {
                 return Ok(Reply::Refused(refusal));
             }
             if let Command::SetOverride(set) = &mut entry.command {
@@ -458,12 +475,12 @@ mod tests {
         // A failing leader may have committed it, and the next leader receives it too.
         let revoke = kernel.with_unique_client(entry(admin, revoke));
         let first = kernel
-            .authorize_and_execute(&Requester::Local, revoke.clone())
+            .authorize_and_execute(&Requester::Local, revoke.clone(), OnDenial::Refuse)
             .await;
         let first = first.unwrap();
         assert!(matches!(first, Reply::Done { .. }), "{first:?}");
         let again = kernel
-            .authorize_and_execute(&Requester::Local, revoke)
+            .authorize_and_execute(&Requester::Local, revoke, OnDenial::Refuse)
             .await;
         assert_eq!(again.unwrap(), first);
         // A member that was shut down fails without waiting for a leader.

@@ -10,10 +10,12 @@ mod git_port;
 mod image_port;
 mod leader_loops;
 mod package_port;
+mod policies;
 mod validator;
 
 pub use catalog::built_in_catalog;
 pub use declared_sources::{remote_directories, run_webhooks};
 pub use git_port::MemberRepositories;
 pub use leader_loops::leader_loops;
+pub use policies::policy_denials;
 pub use validator::validate_spec;

@@ -32,6 +32,9 @@ pub(super) struct Undo {
     /// Roll back; without this flag, only the plan is shown
     #[arg(long)]
     yes: bool,
+    /// Override a Policy that denies the change; needs an administrator
+    #[arg(long)]
+    anyway: bool,
 }
 
 /// The arguments of `rollout abort`.
@@ -46,6 +49,9 @@ pub(super) struct Abort {
     /// Accepted as for `undo`; an abort needs no confirmation
     #[arg(long = "yes", hide = true)]
     _yes: bool,
+    /// Override a Policy that denies the change; needs an administrator
+    #[arg(long)]
+    anyway: bool,
 }
 
 /// The arguments of `rollout history`.
@@ -65,6 +71,7 @@ pub(super) async fn undo(arguments: &Undo, context: &Context) -> Result<Exit> {
         to.as_deref().map(|it| ("to", it)),
         reason,
         arguments.yes,
+        arguments.anyway,
     )
     .await
 }
@@ -76,6 +83,7 @@ pub(super) async fn abort(arguments: &Abort, context: &Context) -> Result<Exit> 
         Some(("abort", "true")),
         &arguments.reason,
         true,
+        arguments.anyway,
     )
     .await
 }
@@ -86,6 +94,7 @@ async fn roll_back(
     selection: Option<(&'static str, &str)>,
     reason: &str,
     is_confirmed: bool,
+    anyway: bool,
 ) -> Result<Exit> {
     let client = context.client().await?;
     let key = target.find_workload(&client, context).await?;
@@ -100,7 +109,10 @@ async fn roll_back(
             to: plan.target.generation,
             reason: reason.to_owned(),
         };
-        generation = client.submit(Request::UndoRollout(undo)).await?.generation;
+        generation = client
+            .submit_edit(Request::UndoRollout(undo), anyway)
+            .await?
+            .generation;
     }
     let answer = json!({"object": key, "generation": generation, "plan": preview});
     print(context.format(), &answer, |_| {

@@ -11,6 +11,7 @@ use kelson_model::object::ObjectKey;
 use kelson_model::request::{Request, SetField};
 use kelson_model::view::{FrameworkView, KindView, List, ObjectView, SetChange, SetResult};
 use kelson_reconciler_core::manifest::{Kinds, SpecViolation};
+use kelson_reconciler_core::plan::update_effects;
 use serde_json::Value;
 
 use super::set_drift;
@@ -33,6 +34,9 @@ pub(crate) struct Set {
     /// Do not wait for the agents to download new images and artifacts first
     #[arg(long)]
     no_pull: bool,
+    /// Make a destructive change or, as an administrator, one that a Policy denies
+    #[arg(long)]
+    anyway: bool,
 }
 
 /// One `PATH=VALUE` assignment.
@@ -140,22 +144,30 @@ pub(crate) async fn run(arguments: &Set, context: &Context) -> Result<Exit> {
         });
         spec = after;
     }
-    if kinds.is_autoscaled(&key.kind, &view.spec)
-        && spec.get("autoscale").is_none()
-        && let Some(count) = kinds
-            .count_pointer(&key.kind)
-            .and_then(|it| spec.pointer(it))
-    {
-        eprint_line(&sanitize(&format!(
-            "warning: without autoscale, the count of {key} becomes {count}, whatever its load"
-        )));
+    let is_set = |at: &str| {
+        summary
+            .iter()
+            .any(|it| it.path.strip_prefix("/spec") == Some(at))
+    };
+    let effects = update_effects(
+        [&key; 2],
+        [&view.spec, &spec.clone().into()],
+        is_set,
+        &kinds,
+    );
+    if !effects.is_empty() && !arguments.anyway {
+        let message = Vec::from_iter(effects.into_iter().map(|it| it.message)).join("; ");
+        let hint = "nothing was changed; add --anyway if you mean it";
+        return Err(Failure::new(Exit::Refused, message).with_hint(hint).into());
     }
     if !arguments.no_pull {
         images.pull(original, spec).await?;
     }
     let notes = set_drift::notes(&client, &view.metadata.lifecycle, &summary).await?;
     for request in requests {
-        let done = client.submit(Request::SetField(request)).await?;
+        let done = client
+            .submit_edit(Request::SetField(request), arguments.anyway)
+            .await?;
         generation = done.generation.or(generation);
     }
     let answer = SetResult {

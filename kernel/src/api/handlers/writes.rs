@@ -10,7 +10,8 @@ use kelson_model::request::Answer;
 use kelson_state::authz::Requester;
 
 use crate::api::grpc_service;
-use crate::api::http::{HttpError, HttpResult, reply};
+use crate::api::http::{HttpError, HttpResult, QueryParams, reply};
+use crate::handle::admission::OnDenial;
 use crate::handle::kernel::Kernel;
 
 /// Stores a blob and returns its digest once a quorum holds it.
@@ -27,9 +28,14 @@ pub(crate) async fn client(Shared(kernel): Shared<Kernel>) -> HttpResult {
 pub(crate) async fn requests(
     Shared(kernel): Shared<Kernel>,
     Extension(who): Extension<Requester>,
+    params: QueryParams,
     body: Bytes,
 ) -> HttpResult {
-    match grpc_service::submit(&kernel, &who, &body).await {
+    let on_denial = match params.anyway {
+        true => OnDenial::Override,
+        false => OnDenial::Refuse,
+    };
+    match grpc_service::submit(&kernel, &who, &body, on_denial).await {
         Ok(Answer::Refused(refusal)) if refusal.code == Code::Denied => {
             Err(HttpError::from_refusal(StatusCode::FORBIDDEN, refusal))
         }

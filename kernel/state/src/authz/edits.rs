@@ -1,11 +1,30 @@
-//! What a manual edit changes, which decides the role that it needs.
+//! What a manual edit changes, which decides the role that it needs and what Policies see.
 
 use kelson_model::namespace::NAMESPACE;
+use kelson_model::object::ObjectKey;
 use kelson_model::request::SetField;
 use kelson_model::route::RouteSpec;
+use kelson_model::spec::Spec;
 
-use crate::command::set_at;
+use crate::command::{Command, set_at};
 use crate::state::State;
+
+impl Command {
+    /// The object that an edit or a rollback changes, and its new specification. `None` for other
+    /// commands, for a revert to git, and if `apply` will reject it.
+    pub fn manual_change(&self, state: &State) -> Option<(&ObjectKey, Spec)> {
+        if let Self::UndoRollout(undo) = self {
+            let target = state.objects.get(&undo.object)?.generation_of(undo.to)?;
+            return Some((&undo.object, target.spec.clone()));
+        }
+        let Self::SetField(set) = self else {
+            return None;
+        };
+        let mut spec = state.objects.get(&set.object)?.spec.value();
+        set_at(&mut spec, set.path.strip_prefix("/spec")?, &set.value)?;
+        Some((&set.object, spec.into()))
+    }
+}
 
 /// Whether only an administrator of the whole cluster may make an edit.
 pub(super) fn needs_cluster_admin(state: &State, set: &SetField) -> bool {
@@ -14,7 +33,7 @@ pub(super) fn needs_cluster_admin(state: &State, set: &SetField) -> bool {
         NAMESPACE => touches(state, set, "/reservations"),
         // Removing the signers would bypass the signature requirement.
         "Framework" => touches(state, set, "/certified"),
-        // Hosts are shared by the whole cluster, and policies do not see manual edits.
+        // Hosts are shared by the whole cluster.
         _ if state.is_route(&set.object) => {
             touches(state, set, "/hosts") || needs_route_grant(state, set)
         }
