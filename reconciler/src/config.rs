@@ -4,9 +4,11 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
+use kelson_model::config::ReceiverFailure;
 use kelson_model::id::Revision;
 use kelson_model::prune_guard;
 use kelson_model::quantity::Millis;
+use tokio::sync::watch;
 
 use crate::images::port::{ImagePort, Offline};
 use crate::load::validator::{SchemaOnly, Validator};
@@ -88,6 +90,8 @@ pub struct ReconcilerHooks {
     pub images: Arc<dyn ImagePort>,
     /// Finds changes to the immutable options of a package.
     pub compare_options: CompareOptions,
+    /// The failing receivers of all sources. A loop reports those of its own as warnings.
+    pub receiver_failures: watch::Receiver<Vec<ReceiverFailure>>,
 }
 
 impl Default for ReconcilerHooks {
@@ -99,6 +103,7 @@ impl Default for ReconcilerHooks {
             has_applied: Arc::new(|_| false),
             images: Arc::new(Offline),
             compare_options: |_, _| Vec::new(),
+            receiver_failures: watch::channel(Vec::new()).1,
         }
     }
 }

@@ -36,6 +36,8 @@ use crate::leader_loops::{built_in_loaded, hooks};
 /// The minimum interval between reads of the state, and between log entries for one source's
 /// webhooks.
 const MIN_INTERVAL: Duration = Duration::from_millis(20);
+/// How often the failures of receivers are published.
+const FAILURE_INTERVAL: Duration = Duration::from_secs(1);
 /// The name of the `--repo` source.
 const LOCAL_SOURCE: &str = "dev";
 
@@ -158,8 +160,29 @@ pub(super) async fn sync_declared_sources(
         () = watching => {}
         () = run_sources(dependencies, receiver) => {}
         () = record_delivered(&term, deliveries, warn) => {}
+        () = publish_failures(term.kernel(), &notifier) => {}
     }
     Ok(())
+}
+
+/// Keeps the member's list of failing receivers current, for `kelson config list` and the status of
+/// sources.
+async fn publish_failures(member: &Member, notifier: &Notifier) {
+    loop {
+        let mut failures = notifier.failures(|_, _| true);
+        if !failures.is_empty() {
+            let local = notifier.recipients_of(LOCAL_SOURCE).await;
+            let all = declarations(&member.state());
+            failures = notifier.failures(|receiver, source| {
+                let declared = all.get(source).map(|it| &it.spec.notify);
+                let recipients = declared.or((source == LOCAL_SOURCE).then_some(&local));
+                recipients.is_some_and(|all| all.iter().any(|it| it.to == receiver))
+            });
+        }
+        let published = member.receiver_failures();
+        published.send_if_modified(|known| std::mem::replace(known, failures) != *known);
+        tokio::time::sleep(FAILURE_INTERVAL).await;
+    }
 }
 
 /// Shows the notifier what earlier leaders have delivered.

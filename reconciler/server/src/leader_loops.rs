@@ -53,6 +53,7 @@ pub(super) fn hooks(
         validator: Arc::new(FrameworkValidator::new(member.clone())),
         images: Arc::new(super::image_port::MemberImages(member.clone())),
         compare_options: kelson_package_manager::immutable_options,
+        receiver_failures: member.receiver_failures().subscribe(),
         on_note: Arc::new(warn),
         on_heartbeat: Arc::new(move |doing, limit| watchdog.working(doing, limit)),
         ..ReconcilerHooks::default()

@@ -11,6 +11,7 @@ mod command;
 mod comment;
 mod delivery_error;
 mod forge;
+mod health;
 mod notifier;
 mod pending;
 mod receiver;

@@ -5,8 +5,8 @@
 //! delivers one at a time.
 //!
 //! *Guarantees:* notifying never blocks. Each receiver gets its notifications in order and delays
-//! no other. An unauthorized source takes no space in a receiver's queue. Every dropped
-//! notification is logged.
+//! no other. An alert that it rejects is set aside, and retried until its next transition. An
+//! unauthorized source takes no space in a receiver's queue. Every dropped notification is logged.
 //!
 //! *Caveats:* the queues are in memory, so the next notifier must be given the unsettled events
 //! again. Then, or when a response is lost, a receiver gets a duplicate.
@@ -16,6 +16,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use kelson_backoff::Backoff;
+use kelson_model::config::ReceiverFailure;
 use kelson_model::declared::Recipient;
 use kelson_model::history::Happening;
 use kelson_model::id::Revision;
@@ -24,10 +25,11 @@ use kelson_reconciler_core::template::{DEFAULT, fill};
 use kelson_trust::Fetcher;
 use tokio::sync::{OnceCell, mpsc};
 use tokio::task::{AbortHandle, JoinSet, spawn_blocking};
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, sleep_until};
 
 use super::delivery_error::DeliveryError::{self, Permanent, Transient};
 use super::forge::{ForgeKind, Session};
+use super::health::Health;
 use super::pending::{Audience, Pending, Update};
 use super::receiver::{Receiver, ReceiverDirectory};
 use super::{command, webhook};
@@ -81,6 +83,7 @@ pub struct Notifier {
     inbox: mpsc::Sender<QueuedNotification>,
     dispatcher: AbortHandle,
     pending: Mutex<Pending>,
+    health: Health,
 }
 
 impl Notifier {
@@ -93,14 +96,22 @@ impl Notifier {
     pub fn with_limits(credentials: impl Into<CredentialStore>, limits: DeliveryLimits) -> Self {
         let credentials = credentials.into();
         let (inbox, notifications) = mpsc::channel(INBOX_CAPACITY);
-        let dispatcher =
-            tokio::spawn(run_dispatcher(credentials.clone(), limits, notifications)).abort_handle();
+        let health = Health::default();
+        let dispatcher = run_dispatcher(credentials.clone(), limits, health.clone(), notifications);
+        let dispatcher = tokio::spawn(dispatcher).abort_handle();
         Self {
             credentials,
             inbox,
             dispatcher,
             pending: Mutex::default(),
+            health,
         }
+    }
+
+    /// The receivers whose last notification failed. `is_recipient` says whether a receiver still
+    /// gets the events of a source; other failures are forgotten.
+    pub fn failures(&self, is_recipient: impl Fn(&str, &str) -> bool) -> Vec<ReceiverFailure> {
+        self.health.failures(is_recipient)
     }
 
     /// The recipients of a source without a manifest: each receiver that lists it by its exact name
@@ -132,6 +143,7 @@ impl Notifier {
     }
 
     fn record(&self, recipients: &[Recipient], event: &Happening) -> Vec<Update> {
+        self.health.record_event(event);
         let mut pending = self.pending.lock().unwrap_or_else(PoisonError::into_inner);
         pending.record(recipients, event)
     }
@@ -240,6 +252,7 @@ impl Drop for QueuedNotification {
 async fn run_dispatcher(
     credentials: CredentialStore,
     limits: DeliveryLimits,
+    health: Health,
     mut inbox: mpsc::Receiver<QueuedNotification>,
 ) {
     // Bounded by the configured receivers, whatever names git contains.
@@ -262,7 +275,10 @@ async fn run_dispatcher(
                 tracing::warn!(receiver = truncate(&name, 100), %why, "cannot update pending commits");
                 notification.is_settled = true;
             }
-            Err(why) => notification.discard(&why.to_string()),
+            Err(why) => {
+                health.record_failure(&name, &notification.event.source, &why.to_string());
+                notification.discard(&why.to_string());
+            }
             Ok(directory) => notification.enqueue(queues.entry(name).or_insert_with(|| {
                 let (queue, notifications) = mpsc::channel(limits.queue.max(1));
                 let worker = DeliveryWorker {
@@ -270,6 +286,8 @@ async fn run_dispatcher(
                     limits,
                     fetcher: Arc::clone(&fetcher),
                     limited_until: None,
+                    health: health.clone(),
+                    rejected: Vec::new(),
                 };
                 workers.spawn(worker.run(notifications));
                 queue
@@ -294,23 +312,68 @@ struct DeliveryWorker {
     fetcher: Arc<OnceCell<Fetcher>>,
     /// The end of the last rate limit. The age of older notifications counts from there.
     limited_until: Option<Instant>,
+    health: Health,
+    /// The alerts that the receiver has rejected. They wait here, so that they block nothing.
+    rejected: Vec<QueuedNotification>,
 }
 
 impl DeliveryWorker {
     async fn run(mut self, mut notifications: mpsc::Receiver<QueuedNotification>) {
-        while let Some(mut notification) = notifications.recv().await {
-            for commit in std::mem::take(&mut notification.superseded) {
-                if let Err(why) = self
-                    .deliver_with_retries(&notification, Some(&commit))
-                    .await
-                {
-                    let receiver = &notification.recipient.to;
-                    tracing::warn!(receiver, %commit, %why, "cannot report a superseded commit");
+        let first_delay = self.limits.backoff;
+        let (mut backoff, mut retry_at) = (Backoff::new(first_delay, MAX_BACKOFF), None);
+        loop {
+            if self.rejected.is_empty() {
+                (backoff, retry_at) = (Backoff::new(first_delay, MAX_BACKOFF), None);
+            } else if retry_at.is_none() {
+                retry_at = Some(Instant::now() + backoff.next_delay());
+            }
+            tokio::select! {
+                next = notifications.recv() => match next {
+                    Some(notification) => self.process(notification).await,
+                    None => return,
+                },
+                () = sleep_until(retry_at.unwrap_or_else(Instant::now)), if retry_at.is_some() => {
+                    retry_at = None;
+                    self.retry_rejected().await;
                 }
             }
-            match self.deliver_with_retries(&notification, None).await {
-                Ok(()) => notification.is_settled = true,
-                Err(why) => notification.discard(&why.to_string()),
+        }
+    }
+
+    async fn process(&mut self, mut notification: QueuedNotification) {
+        for commit in std::mem::take(&mut notification.superseded) {
+            if let Err(why) = self
+                .deliver_with_retries(&notification, Some(&commit))
+                .await
+            {
+                let receiver = &notification.recipient.to;
+                tracing::warn!(receiver, %commit, %why, "cannot report a superseded commit");
+            }
+        }
+        match self.deliver_with_retries(&notification, None).await {
+            Ok(()) => notification.is_settled = true,
+            Err(why)
+                if self.health.is_current_alert(&notification.event)
+                    && !self.time_left(&notification).is_zero()
+                    && self.rejected.len() < self.limits.queue =>
+            {
+                let receiver = &notification.recipient.to;
+                tracing::warn!(receiver, %why, "an alert was rejected; will retry");
+                self.rejected.push(notification);
+            }
+            Err(why) => notification.discard(&why.to_string()),
+        }
+    }
+
+    async fn retry_rejected(&mut self) {
+        for notification in std::mem::take(&mut self.rejected) {
+            let (directory, event) = (self.directory.clone(), Arc::clone(&notification.event));
+            if !self.health.is_current_alert(&event) {
+                notification.discard("the alert has changed since the receiver rejected it");
+            } else if let Err(why) = run_blocking(move || directory.admit(&event.source)).await {
+                notification.discard(&why.to_string());
+            } else {
+                self.process(notification).await;
             }
         }
     }
@@ -337,7 +400,11 @@ impl DeliveryWorker {
             return Err(Transient("it was queued for too long".to_owned()));
         }
         let (mut attempts, mut backoff) = (1, Backoff::new(self.limits.backoff, MAX_BACKOFF));
+        let receiver = &notification.recipient.to;
         while let Err(why) = self.deliver(notification, superseded).await {
+            let source = &notification.event.source;
+            self.health
+                .record_failure(receiver, source, &why.to_string());
             if let Some(reset) = why.rate_limit().filter(|reset| *reset <= MAX_RATE_LIMIT) {
                 self.limited_until = Some(Instant::now() + reset);
             }
@@ -348,10 +415,13 @@ impl DeliveryWorker {
             let Some(wait) = wait.filter(|wait| may_retry && *wait < left) else {
                 return Err(why);
             };
-            let receiver = &notification.recipient.to;
             tracing::warn!(receiver, %why, ?wait, "a notification failed; will retry");
             sleep(wait).await;
             attempts += 1;
+        }
+        // Other deliveries may not have contacted the receiver.
+        if superseded.is_none() && notification.audience == Audience::Any {
+            self.health.record_success(receiver);
         }
         Ok(())
     }

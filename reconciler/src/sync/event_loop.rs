@@ -80,6 +80,7 @@ pub(crate) async fn run_loop(
     let mut reconciler =
         Reconciler::new(&config, (Arc::clone(&git), upstream), port, &hooks, signal);
     let downloads = reconciler.downloads();
+    let mut receiver_failures = hooks.receiver_failures.clone();
     let mut timer = tokio::time::interval(config.interval);
     let mut uncommitted = UncommittedScanner::default();
     let mut is_due = true;
@@ -132,6 +133,10 @@ pub(crate) async fn run_loop(
                 reconciler.on_fetch_update();
                 is_due = true;
             }
+            () = changed(Some(&mut receiver_failures)) => {
+                reconciler.mark_dirty();
+                is_due = true;
+            }
             () = sleep_until(wake.filter(|_| !is_due)) => {
                 reconciler.mark_dirty();
                 is_due = true;
@@ -169,7 +174,7 @@ pub(crate) async fn run_loop(
             match failure {
                 PassError::Superseded => tracing::debug!("a newer revision is available"),
                 PassError::Unreadable(error) => {
-                    tracing::warn!(%error, "cannot upload a file; retrying")
+                    tracing::warn!(%error, "cannot read a file; retrying")
                 }
                 // A few conflicts in a row are ordinary races.
                 PassError::Conflict(refusal, times) if times >= 5 => {
@@ -198,9 +203,9 @@ async fn next_wakeup(refs: Option<&mut RefWatcher>) -> Option<WakeupCause> {
     is_alive.then(|| refs.subscribe().borrow().cause)
 }
 
-async fn changed(fetch_status: Option<&mut watch::Receiver<FetchStatus>>) {
-    if let Some(fetch_status) = fetch_status
-        && fetch_status.changed().await.is_ok()
+async fn changed<T>(watched: Option<&mut watch::Receiver<T>>) {
+    if let Some(watched) = watched
+        && watched.changed().await.is_ok()
     {
         return;
     }

@@ -6,6 +6,7 @@ mod reporting;
 
 use std::sync::Arc;
 
+use kelson_model::config::ReceiverFailure;
 use kelson_model::declared::ForcePush;
 use kelson_model::id::Revision;
 use kelson_model::object::Sync;
@@ -16,7 +17,7 @@ use kelson_model::source::{Fault, Held, Kept, SourceRecord};
 use kelson_model::time::WallTime;
 use kelson_reconciler_core::plan::{Comparison, Plan, ReportLine, SkipReason, Step};
 use kelson_reconciler_core::window::closed;
-use tokio::sync::Notify;
+use tokio::sync::{Notify, watch};
 
 use super::drift::DriftController;
 use super::retry::PassError;
@@ -73,6 +74,7 @@ pub(crate) struct Reconciler {
     drift: DriftController,
     reporter: StatusReporter,
     authors: Authors,
+    receiver_failures: watch::Receiver<Vec<ReceiverFailure>>,
     /// Whether a read failed that may succeed on retry.
     has_transient_error: bool,
     /// The tip at the last successful pass. The same tip needs no pass unless the loop is dirty.
@@ -124,6 +126,7 @@ impl Reconciler {
             drift: DriftController::default(),
             reporter: StatusReporter::new(&config.source, config.prune_window),
             authors: Authors::default(),
+            receiver_failures: hooks.receiver_failures.clone(),
             has_transient_error: false,
             git,
             settled: None,

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use futures_util::FutureExt as _;
 use kelson_model::declared::Recipient;
-use kelson_model::history::Outcome;
+use kelson_model::history::{Happening, Outcome};
 use kelson_reconciler::notify::DeliveryLimits;
 use kelson_trust::Secret;
 use serde_json::Value;
@@ -56,6 +56,58 @@ async fn a_webhook_gets_signed_json_with_a_text_in_which_a_commit_calls_nobody()
     assert_eq!(body["happening"], serde_json::to_value(degraded).unwrap());
 }
 
+fn transition(number: u64, outcome: Outcome) -> Happening {
+    let alert = serde_json::json!({
+        "object": {"kind": "Service", "namespace": "shop", "name": "web"}, "source": "Source/shop",
+        "severity": "critical", "reason": "Unavailable", "since": "2026-01-02T03:04:05Z",
+    });
+    Happening {
+        alert: serde_json::from_value(alert).unwrap(),
+        ..happening(number, outcome)
+    }
+}
+
+#[tokio::test]
+async fn a_rejected_alert_is_retried_and_its_receiver_is_failing_until_it_is_delivered() {
+    let member = Member::start(brisk());
+    let (server, notifier) = (
+        hook(&member, "pager").await,
+        member.notifier.as_ref().unwrap(),
+    );
+    let delivery = notifier.notify(&[to("pager")], &transition(1, Outcome::Firing));
+    for _ in 0..5 {
+        assert_eq!(server.hear(404).await, 1);
+    }
+    let failure = notifier.failures(|_, _| true).pop().unwrap();
+    assert_eq!(
+        (&*failure.receiver, &*failure.error),
+        ("pager", "it returned 404")
+    );
+    assert_eq!(server.hear(200).await, 1);
+    timeout(DEADLINE, delivery.unwrap().settled(drop))
+        .await
+        .unwrap();
+    assert_eq!(notifier.failures(|_, _| true), []);
+}
+
+#[tokio::test]
+async fn a_rejected_alert_blocks_no_later_event_and_ends_with_its_resolution() {
+    let mut member = Member::start(DeliveryLimits {
+        backoff: Duration::from_millis(500),
+        ..brisk()
+    });
+    let server = hook(&member, "pager").await;
+    member.tell(&[to("pager")], &transition(1, Outcome::Firing));
+    member.applied("pager", 2);
+    assert_eq!((server.hear(400).await, server.hear(200).await), (1, 2));
+    let only_firing = Recipient {
+        on: vec![Outcome::Firing],
+        ..to("pager")
+    };
+    member.tell(&[only_firing], &transition(3, Outcome::Resolved));
+    assert!(member.dropped().await.contains("the alert has changed"));
+}
+
 #[tokio::test]
 async fn an_alert_reaches_subscribers_of_degraded_and_outlasts_the_limit_on_attempts() {
     let member = Member::start(brisk());
@@ -64,12 +116,7 @@ async fn an_alert_reaches_subscribers_of_degraded_and_outlasts_the_limit_on_atte
         on: vec![Outcome::Degraded],
         ..to("pager")
     }];
-    let mut firing = happening(2, Outcome::Firing);
-    let alert = serde_json::json!({
-        "object": {"kind": "Service", "namespace": "shop", "name": "web"}, "source": firing.source,
-        "severity": "critical", "reason": "Unavailable", "since": "2026-01-02T03:04:05Z",
-    });
-    firing.alert = serde_json::from_value(alert).unwrap();
+    let firing = transition(2, Outcome::Firing);
     member.tell(&recipients, &happening(1, Outcome::Resolved));
     member.tell(&recipients, &firing);
     for status in [503, 503, 503, 503, 503, 200] {

@@ -24,7 +24,7 @@ Fields (* is encrypted):
   receiver    sources, endpoint*, signing-key*; or sources, forge, api,
               repository, api-token*, environment, branch
   git         url, sources, username*, token*, password*, ca.pem, identity*,
-              known_hosts
+              known_hosts, insecure
   webhook     secret*
   registry    mirrors, insecure, ca.pem, credentials*, namespaces
   log-sink    url, include, namespaces, labels, headers*, ca.pem, client.pem*,
@@ -40,7 +40,7 @@ pub(crate) struct Config {
 
 #[derive(Debug, Subcommand)]
 enum Command {
-    /// List the entries and the status of log sinks (default)
+    /// List the entries and the status of log sinks and receivers (default)
     List,
     /// Create an entry, or change some of its fields
     #[command(after_help = FIELDS)]
@@ -148,7 +148,7 @@ async fn list(context: &Context) -> Result<Exit> {
     }
     for member in &report.unreachable {
         eprint_line(&format!(
-            "warning: no sink status from {} and its agents",
+            "warning: no status from {} and its agents",
             sanitize(member)
         ));
     }
@@ -189,7 +189,14 @@ fn render(report: &ConfigReport, palette: Palette) -> String {
             .map(Cell::plain),
         );
     }
-    let tables = [entries, sinks].into_iter().filter(|it| !it.is_empty());
+    let mut receivers = Table::new(["RECEIVER", "SOURCE", "STATUS"]);
+    for it in &report.failing_receivers {
+        let status = format!("failing: {}", it.error);
+        receivers.push([&it.receiver, &it.source, &status].map(|it| Cell::plain(it.as_str())));
+    }
+    let tables = [entries, sinks, receivers]
+        .into_iter()
+        .filter(|it| !it.is_empty());
     Vec::from_iter(tables.map(|it| it.render(palette))).join("\n")
 }
 

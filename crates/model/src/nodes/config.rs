@@ -156,6 +156,9 @@ pub struct ConfigReport {
     pub items: Vec<ConfigView>,
     /// The status of each log sink on each connected node.
     pub sinks: Vec<SinkStatus>,
+    /// The receivers whose last notification failed.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub failing_receivers: Vec<ReceiverFailure>,
     /// The members that did not respond. `sinks` lacks them and their agents.
     pub unreachable: Vec<String>,
 }
@@ -174,6 +177,18 @@ pub struct ConfigView {
     pub secret_fields: Vec<String>,
     /// Why they cannot be decrypted, if so.
     pub error: Option<String>,
+}
+
+/// The failure of a receiver's last notification from one source.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct ReceiverFailure {
+    /// The receiver's name.
+    pub receiver: String,
+    /// The source whose event it was.
+    pub source: String,
+    /// Why it failed.
+    pub error: String,
 }
 
 /// A log sink on one node. The counters start with the node's process.

@@ -32,12 +32,18 @@ use crate::handle::kernel::Kernel;
 const MEMBER_TIMEOUT: Duration = Duration::from_secs(3);
 const MAX_REPORT_BYTES: usize = 64 << 20;
 
-/// Lists the entries, with the sink statuses of all members. Another member gets only the latter.
+/// Lists the entries, with the statuses of sinks and receivers from all members. Another member
+/// gets only the latter.
 pub(crate) async fn list(Shared(kernel): Shared<Kernel>, request: Request) -> HttpResult {
     let mut report = ConfigReport {
         sinks: kernel.metrics().log_sinks().select(|_| true),
         ..ConfigReport::default()
     };
+    if kernel.leader_term().is_some() {
+        report
+            .failing_receivers
+            .clone_from(&kernel.receiver_failures().borrow());
+    }
     if hops(&request) > 0 {
         return reply(report);
     }
@@ -51,13 +57,17 @@ pub(crate) async fn list(Shared(kernel): Shared<Kernel>, request: Request) -> Ht
     );
     let has_sinks = report.items.iter().any(|it| it.kind == ConfigKind::LogSink);
     let mut others = kernel.member().members();
-    others.retain(|it| has_sinks && it.id != kernel.member().id());
+    let leader = kernel.remote_leader().map(|(id, _)| id);
+    others.retain(|it| has_sinks && it.id != kernel.member().id() || Some(it.id) == leader);
     let requests = others
         .iter()
         .map(|it| timeout(MEMBER_TIMEOUT, report_of(&kernel, it.id, &it.address)));
     for (result, member) in join_all(requests).await.into_iter().zip(&others) {
         match result {
-            Ok(Some(theirs)) => report.sinks.extend(theirs.sinks),
+            Ok(Some(theirs)) => {
+                report.sinks.extend(theirs.sinks);
+                report.failing_receivers.extend(theirs.failing_receivers);
+            }
             Ok(None) | Err(_) => report.unreachable.push(MemberId(member.id).to_string()),
         }
     }

@@ -1,8 +1,9 @@
 //! Reports the status of the source at the end of a pass.
 
+use kelson_model::code::Code;
 use kelson_model::id::Revision;
 use kelson_model::request::Request;
-use kelson_model::source::SourceRecord;
+use kelson_model::source::{Fault, SourceRecord};
 use kelson_model::time::WallTime;
 
 use super::Reconciler;
@@ -10,7 +11,23 @@ use crate::apply::size_limits;
 use crate::apply::source_status::{CommitAuthors, StatusUpdate};
 use crate::sync::retry::PassError;
 
+const RECEIVER_HINT: &str =
+    "correct the receiver with `kelson config set`; this clears with its next delivery";
+
 impl Reconciler {
+    /// Replaces the warnings about failing receivers, which a status may carry over.
+    fn report_receivers(&self, status: &mut StatusUpdate) {
+        status.errors.retain(|it| it.hint != RECEIVER_HINT);
+        let failures = self.receiver_failures.borrow();
+        let own = failures
+            .iter()
+            .filter(|it| it.source == self.reporter.source);
+        status.errors.extend(own.map(|it| {
+            let message = format!("the receiver {} is failing: {}", it.receiver, it.error);
+            Fault::for_file(Code::SuspiciousValue, "", message, RECEIVER_HINT)
+        }));
+    }
+
     /// A commit's author and, if known, its signer.
     async fn attribution(
         &mut self,
@@ -33,6 +50,7 @@ impl Reconciler {
         status
             .errors
             .extend(self.selector.skipped_promotion.clone());
+        self.report_receivers(&mut status);
         size_limits::add_claims_before_pin(&mut status.kept, record, self.mirror.objects(), now);
         self.drift.report_pauses(&self.mirror, &mut status);
         let authors = CommitAuthors {
