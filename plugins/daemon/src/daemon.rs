@@ -39,12 +39,12 @@ struct Update {
     max_surge: Amount,
     /// How long a new task must be healthy to count as available.
     min_healthy_time: Span,
-    /// Whether to roll back or pause (the default) when a task of a new version fails three times
+    /// Whether to roll back (the default) or pause when a task of a new version fails three times
     /// in a row, or the progress deadline passes.
     #[serde(skip_serializing_if = "Option::is_none")]
     on_failure: Option<OnFailure>,
-    /// With onFailure: rollback, how long a new task may take to become healthy while no other
-    /// does; 10m by default.
+    /// How long a new task may take to become healthy while no other does, before the rollback;
+    /// 10m by default.
     #[serde(skip_serializing_if = "Option::is_none")]
     progress_deadline: Option<Span>,
 }
@@ -83,13 +83,13 @@ impl Update {
     }
 
     fn rolls_back(&self) -> bool {
-        self.on_failure == Some(OnFailure::Rollback)
+        self.on_failure != Some(OnFailure::Pause)
     }
 
     fn problem(&self) -> Option<Problem> {
         let message = match self.progress_deadline? {
             Span(0) => "must be greater than zero, such as 10m",
-            _ if !self.rolls_back() => "has no effect without onFailure: rollback",
+            _ if !self.rolls_back() => "has no effect with onFailure: pause",
             _ => return None,
         };
         Some(Problem::new(field!(update.progressDeadline), message))
@@ -121,7 +121,7 @@ impl Default for Unreachable {
 impl Daemon {
     fn run(&self, work: &mut Work<'_, '_>) {
         let slots = Slots::per_agent(work).backoff(self.restart.backoff);
-        slots.rolling(self.update.rolling()).guarded().keep(work);
+        slots.rolling(self.update.rolling()).keep(work);
     }
 
     /// Runs the good generation, under its own placement and update policy.

@@ -6,8 +6,8 @@
 
 use kelson_sdk::{Backoff, Health, Rollout, Span, Status, Task, Work};
 
-/// Declares the previous version good if all tasks run it and are available, so that the commit
-/// which enables rollbacks can itself be rolled back.
+/// Declares the previous version good if all tasks run it and are available, because none was
+/// recorded under `onFailure: pause` or by an earlier release.
 pub(crate) fn adopt_running_version(work: &mut Work<'_, '_>, min_healthy: Span) {
     if work.row.good_generation.is_none()
         && let Some(newest) = work.tasks.iter().max_by_key(|it| it.generation)

@@ -1,4 +1,4 @@
-//! Daemons with `update.onFailure: rollback`.
+//! Automatic rollbacks of Daemons.
 #![expect(clippy::unwrap_used, reason = "tests")]
 
 use kelson_model::agent::AgentState;
@@ -14,7 +14,7 @@ use crate::rollbacks::roll_back;
 const LOGS: &str = "Daemon/logs";
 
 fn version(command: &str) -> Value {
-    json!({"run": {"command": command}, "update": {"onFailure": "rollback", "progressDeadline": "1m"}})
+    json!({"run": {"command": command}, "update": {"progressDeadline": "1m"}})
 }
 
 fn settle(world: &mut World) {
@@ -60,7 +60,7 @@ fn a_crash_loop_restores_the_updated_agents_until_the_next_version() {
 #[test]
 fn the_commit_that_enables_rollbacks_is_rolled_back() {
     each_way(2, |world| {
-        deploy(world, &json!({}));
+        deploy(world, &json!({"update": {"onFailure": "pause"}}));
         world.commit(&[(LOGS, &version("bad"))]);
         for _ in 0..3 {
             world.exit(LOGS, 1, 1);
@@ -117,7 +117,7 @@ fn an_unreachable_agent_causes_no_rollback() {
 
 #[test]
 fn a_deadline_without_rollbacks_is_rejected() {
-    let spec = json!({"update": {"progressDeadline": "1m"}});
+    let spec = json!({"update": {"onFailure": "pause", "progressDeadline": "1m"}});
     let error = World::new(Way::Warm, 0).judge("Daemon", &spec).unwrap_err();
-    assert!(error.contains("without onFailure"), "{error}");
+    assert!(error.contains("with onFailure: pause"), "{error}");
 }

@@ -72,7 +72,7 @@ fn a_new_version_goes_from_agent_to_agent_and_one_that_fails_gets_no_further() {
             world.wait(5);
         }
         world.says(LOGS, "Healthy");
-        world.commit(&[(LOGS, &version("bad", &json!({})))]);
+        world.commit(&[(LOGS, &version("bad", &json!({"onFailure": "pause"})))]);
         for _ in 0..4 {
             world.exit(LOGS, 1, 1);
             world.wait(2);
