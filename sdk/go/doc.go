@@ -8,7 +8,7 @@
 //	}
 //
 //	func (lamp Lamp) Tend(work *kelson.Work) error {
-//		kelson.Slots{Count: lamp.Count}.KeepGuarded(work)
+//		kelson.Slots{Count: lamp.Count}.Keep(work)
 //		return nil
 //	}
 //

@@ -38,12 +38,6 @@ type Slots struct {
 	Rolling *Rolling
 }
 
-// keeping is [Slots] with the settings of one call.
-type keeping struct {
-	Slots
-	isGuarded bool
-}
-
 // slot is one that is wanted, and what it holds.
 type slot struct {
 	start
@@ -65,15 +59,13 @@ func (s *slot) isLooping() bool {
 	return s.lastTry.isThere() && s.lastTry.Attempts() >= failing && !isForgiven(s.lastTry, 0)
 }
 
+// KeepGuarded is another name for [Slots.Keep].
+func (s Slots) KeepGuarded(work *Work) { s.Keep(work) }
+
 // Keep does what is to be done now, ends the tasks of all other slots, and says the status; only in
 // Tend. Each of its operations stands alone: one that is refused holds up no other.
-func (s Slots) Keep(work *Work) { keeping{s, false}.keep(work) }
-
-// KeepGuarded is [Slots.Keep], but keeps a working task while its successor cannot be placed, and
-// reports a crash loop even if each task outlives the minimum healthy time.
-func (s Slots) KeepGuarded(work *Work) { keeping{s, true}.keep(work) }
-
-func (s keeping) keep(work *Work) {
+// A working task is kept while its successor cannot be placed.
+func (s Slots) Keep(work *Work) {
 	work.mustTend("Keep")
 	s.Backoff, s.Rolling = cmp.Or(s.Backoff, &defaultBackoff), cmp.Or(s.Rolling, &defaultRolling)
 	group := work.group
@@ -171,7 +163,7 @@ func (s Slots) wanted(work *Work) []slot {
 }
 
 // weed notes what a slot holds, ends what no slot may hold, and forgets what nobody needs to see.
-func (s keeping) weed(one *slot, tasks []int, work *Work) {
+func (s Slots) weed(one *slot, tasks []int, work *Work) {
 	one.hasTasks = len(tasks) > 0
 	canMove := one.agent == 0 && !work.Template.HasVolumes
 	var ended taskRow
@@ -213,7 +205,7 @@ func (s keeping) weed(one *slot, tasks []int, work *Work) {
 	one.isProved = one.fresh.isThere() && works(one.fresh) &&
 		work.HasPassed(s.Rolling.MinHealthyTime, one.fresh.HealthySince())
 	one.isStaleWorking = one.stale.isThere() && works(one.stale)
-	mayCrashAgain := s.isGuarded && one.isProved && ended.isThere() &&
+	mayCrashAgain := one.isProved && ended.isThere() &&
 		one.fresh.Attempts() > failing && ended.HealthySince() != 0 &&
 		int64(ended.StateSince()-ended.HealthySince()) >= s.Rolling.MinHealthyTime.Milliseconds() &&
 		!work.HasPassed(time.Minute, one.fresh.HealthySince())
@@ -229,7 +221,7 @@ func (s keeping) weed(one *slot, tasks []int, work *Work) {
 }
 
 // roll ends the tasks that may be replaced now, and returns the slots that are to start one.
-func (s keeping) roll(open []*slot, all, silent int, work *Work) (starts []start) {
+func (s Slots) roll(open []*slot, all, silent int, work *Work) (starts []start) {
 	away, surge := s.Rolling.MaxUnavailable.FloorOf(all), s.Rolling.MaxSurge.CeilOf(all)
 	if work.Template.HasVolumes || work.Template.HasFixedPort {
 		surge = 0
@@ -250,9 +242,6 @@ func (s keeping) roll(open []*slot, all, silent int, work *Work) (starts []start
 	var fitOf func(taskRow) int
 	var isPending bool
 	mayStop := func(one *slot) bool {
-		if !s.isGuarded {
-			return true
-		}
 		if fitOf == nil {
 			fitOf = work.successors(s.PerAgent)
 			isPending = slices.ContainsFunc(open, func(it *slot) bool {

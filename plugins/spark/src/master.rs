@@ -43,7 +43,7 @@ impl Spec for SparkMaster {
     }
 
     fn tend(&self, work: &mut Work<'_, '_>) -> Result<(), String> {
-        let slots = Slots::count(1).backoff(self.backoff).guarded();
+        let slots = Slots::count(1).backoff(self.backoff);
         slots.healthy_after(Span(100)).keep(work);
         // The last report stays valid while the master restarts, because executors keep running.
         if let Some((_, report)) = work.kept::<(u64, Report)>(REPORT)? {

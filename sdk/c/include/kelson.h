@@ -347,10 +347,10 @@ typedef struct {
 
 /// Keeps a task running in each slot: restarts with pauses, rolls new versions out, moves tasks
 /// off agents that are drained, and ends those of other slots. Says the status, and returns it.
-/// Each of its operations stands alone: one that is refused holds up no other.
+/// A working task is kept while its successor cannot be placed. Each of its operations stands
+/// alone: one that is refused holds up no other.
 kelson_status kelson_keep_slots(const kelson_work *work, kelson_slots slots);
-/// The same, but keeps a working task while its successor cannot be placed, and reports a crash
-/// loop even if each task outlives the minimum healthy time.
+/// Another name for kelson_keep_slots.
 kelson_status kelson_keep_slots_guarded(const kelson_work *work, kelson_slots slots);
 
 /// From which cluster time on the slot of an ended task may be tried again. `backoff` may be

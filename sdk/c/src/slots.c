@@ -30,7 +30,6 @@ typedef struct {
 typedef struct {
     const kelson_work *work;
     kelson_slots asked;
-    bool is_guarded;
     held *slots;
     size_t count;
     // New tasks on agents that cannot be reached. They count as away: it may be the new version
@@ -175,7 +174,7 @@ static void weed(const keeping *all, held *slot, const kelson_task *tasks, size_
     slot->is_proved =
         works(slot->fresh) && kelson_has_passed(work, min_healthy, slot->fresh->healthy_since);
     slot->is_stale_working = works(slot->stale);
-    bool may_crash_again = all->is_guarded && slot->is_proved && ended &&
+    bool may_crash_again = slot->is_proved && ended &&
                            slot->fresh->attempts > FAILING && ended->healthy_since &&
                            KL_LESS(ended->state_since, ended->healthy_since) >= min_healthy &&
                            !kelson_has_passed(work, STEADY, slot->fresh->healthy_since);
@@ -262,7 +261,6 @@ static void read_successors(const keeping *all, successors *next) {
 
 // Whether a working task may stop before its successor has an offer.
 static bool may_stop(keeping *all, successors *next, const kelson_task *task) {
-    if (!all->is_guarded) return true;
     if (!next->is_read) read_successors(all, next);
     const kelson_slot *home = kl_get(&next->homes, task->slot, 0);
     bool can_move = !home && !all->asked.is_per_agent;
@@ -376,13 +374,14 @@ static kelson_status status_of(const keeping *all, size_t waiting) {
     return status;
 }
 
-static kelson_status keep_slots(const kelson_work *work, kelson_slots slots, bool is_guarded) {
+kelson_status kelson_keep_slots(const kelson_work *work, kelson_slots slots) {
+    kl_require_tended(work, __func__);
     if (slots.is_per_agent && !work->kind->is_per_agent)
         kl_misuse("per-agent slots require .is_per_agent on kind '%s'", work->kind->name);
     if (!slots.rolling) slots.rolling = &usual_rolling;
     uint32_t group = kl_group;
     kl_group = 0;
-    keeping all = {.work = work, .asked = slots, .is_guarded = is_guarded};
+    keeping all = {.work = work, .asked = slots};
     list_slots(&all);
     kelson_spend(KL_LESS(all.count, work->task_count));
     survey(&all);
@@ -392,12 +391,6 @@ static kelson_status keep_slots(const kelson_work *work, kelson_slots slots, boo
     return status;
 }
 
-kelson_status kelson_keep_slots(const kelson_work *work, kelson_slots slots) {
-    kl_require_tended(work, __func__);
-    return keep_slots(work, slots, false);
-}
-
 kelson_status kelson_keep_slots_guarded(const kelson_work *work, kelson_slots slots) {
-    kl_require_tended(work, __func__);
-    return keep_slots(work, slots, true);
+    return kelson_keep_slots(work, slots);
 }

@@ -64,7 +64,6 @@ const USUAL_ROLLING = { maxUnavailable: 0, maxSurge: 0, minHealthyTime: 5000 };
 export class Slots {
   #size;
   #pinned;
-  #isGuarded = false;
   #backoff = USUAL_BACKOFF;
   #rolling = USUAL_ROLLING;
   /** @type {((slot: number) => How | undefined) | undefined} */
@@ -119,12 +118,8 @@ export class Slots {
     return this;
   }
 
-  /**
-   * Keeps a working task while its successor cannot be placed, and reports a crash loop even if
-   * each task outlives the minimum healthy time.
-   */
+  /** Changes nothing: a working task is always kept while its successor cannot be placed. */
   guarded() {
-    this.#isGuarded = true;
     return this;
   }
 
@@ -197,7 +192,7 @@ export class Slots {
       if (!since) {
         held = only?.hasEnded
           ? { lastTry: only.templateId === templateId ? only : undefined, isAway: true }
-          : weed(work, from, next, templateId, canMove, minHealthyTime, this.#isGuarded);
+          : weed(work, from, next, templateId, canMove, minHealthyTime);
       } else if (only.templateId !== templateId) {
         held = { stale: only, isStaleWorking: since < Infinity, isAway: since === Infinity };
       } else if (since > provedSince) {
@@ -246,7 +241,6 @@ export class Slots {
     /** @type {boolean | undefined} */
     let isPending;
     const mayStop = (/** @type {Task} */ task) => {
-      if (!this.#isGuarded) return true;
       fitOf ??= successors(work, !!this.#pinned);
       isPending ??= helds.some((it) => it.isAway && !it.hasFresh && !isRestarted(it.stale, work));
       const fit = fitOf(task);
@@ -377,10 +371,9 @@ export class Slots {
  * @param {number} templateId
  * @param {boolean} canMove
  * @param {number} minHealthyTime
- * @param {boolean} isGuarded
  * @returns {Held | undefined}
  */
-function weed(work, from, to, templateId, canMove, minHealthyTime, isGuarded) {
+function weed(work, from, to, templateId, canMove, minHealthyTime) {
   const { tasks, seat } = work;
   const unready = unreadyOf(seat);
   /** @type {Task | undefined} */
@@ -419,7 +412,6 @@ function weed(work, from, to, templateId, canMove, minHealthyTime, isGuarded) {
   const since = fresh?.isWorking && isReachable(fresh, work) ? fresh.healthySince : undefined;
   const isProved = since !== undefined && work.hasPassed(minHealthyTime, since);
   const mayCrashAgain =
-    isGuarded &&
     isProved &&
     (fresh?.attempts ?? 0) > FAILING &&
     ended?.healthySince !== undefined &&

@@ -5,7 +5,7 @@ how that goes. Its decisions, their order and its sentences are those of every o
 """
 
 from bisect import bisect_left, bisect_right
-from dataclasses import dataclass, replace
+from dataclasses import dataclass
 from datetime import timedelta
 from functools import lru_cache
 from itertools import compress, islice, repeat
@@ -133,7 +133,6 @@ class Slots:
     _count: int | None
     _backoff: Backoff
     _rolling: Rolling
-    _is_guarded: bool = False
 
     @classmethod
     def count(
@@ -151,11 +150,8 @@ class Slots:
         return cls(None, backoff, rolling)
 
     def guarded(self) -> Self:
-        """Keeps a working task while its successor cannot be placed.
-
-        It also reports a crash loop when each task outlives the minimum healthy time.
-        """
-        return replace(self, _is_guarded=True)
+        """Changes nothing: a working task is always kept while its successor cannot be placed."""
+        return self
 
     def keep(self, work: Work, demand: Demand = Demand()) -> None:
         """Does what is to be done now, ends the tasks of all other slots, and says the status.
@@ -196,7 +192,7 @@ class _Keeping:
 
     def __init__(self, work: Work, slots: Slots) -> None:
         count, backoff, rolling = slots._count, slots._backoff, slots._rolling
-        self.guard = Successors(work, count is None) if slots._is_guarded else None
+        self.guard = Successors(work, count is None)
         self.work, self.backoff, self.rolling = work, backoff, rolling
         self.unready = work.seat._cluster.unready
         self.proof = rolling.min_healthy_time // MS
@@ -255,8 +251,8 @@ class _Keeping:
         working, outdated = those(_WORKING), those(_OUTDATED)
         # Each of these that is replaced takes from what may be away or beside it, in their order.
         queued, limit = sorted(outdated - busy), self.most_away + self.most_surge
-        if (guard := self.guard) and queued:
-            placeable = (it for it in queued if guard.fit(tasks[bisect_left(slots, it)]))
+        if queued:
+            placeable = (it for it in queued if self.guard.fit(tasks[bisect_left(slots, it)]))
             queued = list(islice(placeable, limit)) or queued
         next_in_turn = queued[:limit]
         most = (_FUEL_OF_A_SURVEY - _FUEL_OF_A_TASK * len(tasks)) // (2 * _FUEL_OF_A_BUSY_TASK)
@@ -360,8 +356,7 @@ class _Keeping:
 
     def _may_crash_again(self, fresh: Task, ended: Task) -> bool:
         return (
-            self.guard is not None
-            and fresh.attempts > _FAILING
+            fresh.attempts > _FAILING
             and 0 < ended.raw_healthy_since <= ended.state_since - self.proof
             and not self.work._has_come(fresh.raw_healthy_since + _STEADY)
         )
@@ -380,11 +375,11 @@ class _Keeping:
         if surge:
             surge -= len(self.silent)
             surge -= sum(bool(it.fresh) + bool(it.stale) + it.is_ending > 1 for it in self.busy)
-        if guard := self.guard:
-            guard.is_pending = any(
-                not it.fresh and not it.is_stale_working and not self._is_restarted(it.stale)
-                for it in self.busy
-            )
+        guard = self.guard
+        guard.is_pending = any(
+            not it.fresh and not it.is_stale_working and not self._is_restarted(it.stale)
+            for it in self.busy
+        )
         starts = []
         for held in self.busy:
             is_empty = not held.fresh and not held.is_ending
@@ -395,10 +390,10 @@ class _Keeping:
                     work.kill(stale)
                     continue
                 if not held.is_stale_working:
-                    if not self._is_on_trial() and (not guard or guard.may_stop(stale)):
+                    if not self._is_on_trial() and guard.may_stop(stale):
                         work.kill(stale)
                         continue
-                elif is_empty and away > 0 and (not guard or guard.may_stop(stale)):
+                elif is_empty and away > 0 and guard.may_stop(stale):
                     away -= 1
                     work.kill(stale)
                     continue
@@ -433,7 +428,7 @@ class _Keeping:
             message += f"; {work.name}.{failing.slot} has {what} {times} times in a row"
             end = work.seat.end_of(failing) or ""
             work.say(Health.DEGRADED, f"{message}: {end}", reason="CrashLoop")
-        elif self.guard and self.guard.blocked is not None:
+        elif self.guard.blocked is not None:
             message += f"; {work.name}.{self.guard.blocked} keeps running: no capacity for a"
             message += f" successor of {work.template.shape}"
             work.say(Health.DEGRADED, message, reason="Unplaceable")

@@ -46,7 +46,9 @@ impl Default for Rolling {
     }
 }
 
-/// Slots that are to have one task each.
+/// Slots that are to have one task each. A working task is kept while its successor
+/// [cannot be placed](Successors), and a crash loop is reported even if each task outlives the
+/// minimum healthy time.
 #[derive(Debug, Clone)]
 pub struct Slots {
     /// In order, each with whether anything is done about it now.
@@ -54,7 +56,6 @@ pub struct Slots {
     is_per_agent: bool,
     /// Whether they follow from the agents alone.
     is_lasting: bool,
-    is_guarded: bool,
     backoff: Backoff,
     rolling: Rolling,
 }
@@ -151,7 +152,6 @@ impl Slots {
             wanted,
             is_per_agent: false,
             is_lasting: false,
-            is_guarded: false,
             backoff: Backoff::default(),
             rolling: Rolling::default(),
         }
@@ -177,14 +177,10 @@ impl Slots {
         self
     }
 
-    /// Keeps a working task while its successor [cannot be placed](Successors), and reports a crash
-    /// loop even if each task outlives the minimum healthy time.
+    /// Changes nothing: slots are always guarded.
     #[must_use]
     pub fn guarded(self) -> Self {
-        Self {
-            is_guarded: true,
-            ..self
-        }
+        self
     }
 
     /// Does what is to be done now, ends the tasks of all other slots, and says the status. Each
@@ -355,8 +351,7 @@ impl Slots {
         let long = self.rolling.min_healthy_time;
         held.is_proved = held.fresh.is_some_and(|task| work.has_proved(task, long));
         held.is_stale_working = held.stale.is_some_and(|task| cluster.is_working(task));
-        let may_crash_again = self.is_guarded
-            && ended.is_some_and(|task| task.had_proved(long.0))
+        let may_crash_again = ended.is_some_and(|task| task.had_proved(long.0))
             && held.fresh.is_some_and(|task| {
                 task.attempts > Backoff::LOOP && !work.has_proved(task, Span(Backoff::STEADY))
             });
@@ -437,17 +432,14 @@ impl Slots {
                     if !held.is_proved
                         && !held.is_stale_working
                         && is_restarted(task, work)
-                        && (is_on_trial || self.is_guarded && !may_stop(task, work)) =>
+                        && (is_on_trial || !may_stop(task, work)) =>
                 {
                     is_empty && take(&mut surge)
                 }
                 Some(task)
                     if held.is_proved
                         || !held.is_stale_working
-                        || is_empty
-                            && away > 0
-                            && (!self.is_guarded || may_stop(task, work))
-                            && take(&mut away) =>
+                        || is_empty && away > 0 && may_stop(task, work) && take(&mut away) =>
                 {
                     work.kill(task.id, KillReason::Replaced);
                     false

@@ -14,7 +14,7 @@ static const kelson_field fields[] = {
 // Called on every change that affects a workload.
 static void tend(const kelson_work *work) {
     const manifest *spec = work->spec;
-    kelson_keep_slots_guarded(work, (kelson_slots){.count = spec->count});
+    kelson_keep_slots(work, (kelson_slots){.count = spec->count});
 }
 
 static const kelson_kind kinds[] = {

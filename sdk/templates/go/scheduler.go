@@ -10,7 +10,7 @@ type MyKind struct {
 
 // Tend is called on every change that affects a workload.
 func (spec MyKind) Tend(work *kelson.Work) error {
-	kelson.Slots{Count: spec.Count}.KeepGuarded(work)
+	kelson.Slots{Count: spec.Count}.Keep(work)
 	return nil
 }
 

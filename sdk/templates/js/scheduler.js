@@ -10,6 +10,6 @@ export default framework({ name: "my-framework", version: "0.1.0" }).kind("MyKin
 
   // Called on every change that affects a workload.
   tend(work) {
-    Slots.count(work.spec.count).guarded().keep(work);
+    Slots.count(work.spec.count).keep(work);
   },
 });

@@ -15,7 +15,7 @@ class MyKind(Spec):
     count: Annotated[int, Field("How many tasks run.", minimum=0, maximum=1000)] = 1
 
     def tend(self, work: Work) -> None:
-        Slots.count(self.count).guarded().keep(work)
+        Slots.count(self.count).keep(work)
 
 
 framework = Framework("my-framework", "0.1.0", kinds=[MyKind])

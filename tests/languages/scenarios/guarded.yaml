@@ -1,4 +1,4 @@
-# Guarded `Slots` keeps tasks whose successors do not fit, and reports slow crash loops.
+# `Slots` keeps tasks whose successors do not fit, and reports slow crash loops.
 steps:
   - agents: {count: 1, cpus: 4}
   - apply: {kind: MyKind, name: hall, spec: {count: 2, resources: {cpus: 1}}}

@@ -8,7 +8,7 @@ import kelson.generated.Tables;
 
 /**
  * Keeps one task running in each slot, with restarts, drains, status and rollouts of one slot at a
- * time. Replacement is guarded: a working task stops only if its successor can be placed.
+ * time. A working task stops only if its successor can be placed.
  *
  * <p>The scenarios in {@code tests/languages/scenarios} hold every SDK to the same decisions.
  */

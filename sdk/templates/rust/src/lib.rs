@@ -17,7 +17,7 @@ impl Spec for MyKind {
     const COUNT: Option<&str> = Some("count");
 
     fn tend(&self, work: &mut Work<'_, '_>) -> Result<(), String> {
-        Slots::count(self.count).guarded().keep(work);
+        Slots::count(self.count).keep(work);
         Ok(())
     }
 }
