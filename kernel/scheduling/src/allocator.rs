@@ -34,6 +34,7 @@ mod pools;
 mod search;
 mod self_anti_affinity;
 mod starvation;
+mod zone_spread;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

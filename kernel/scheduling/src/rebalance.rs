@@ -1,8 +1,9 @@
 //! Plans which tasks to move for rebalancing, and where.
 //!
 //! *Flow:* tasks that violate their constraints come first. Then, depending on the options, come
-//! tasks on agents that are much fuller than others, or all tasks of agents that can be emptied.
-//! The allocator finds each destination as if the task's scheduler requested one now.
+//! tasks on agents that are much fuller than others and tasks in zones that have more than
+//! their share (`zones.rs`), or all tasks of agents that can be emptied. The allocator finds each
+//! destination as if the task's scheduler requested one now.
 //!
 //! *Guarantees:*
 //! - A move is proposed only to a better destination.
@@ -21,6 +22,7 @@
 //! `affinity.rs` rejects moves that would break a `with` or `without` constraint.
 
 mod affinity;
+mod zones;
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -83,6 +85,7 @@ pub fn plan_moves(state: &State, options: RebalanceOptions) -> Vec<Move> {
         plan.consolidate();
     } else {
         plan.relieve_agents();
+        plan.spread_over_zones();
     }
     plan.steps.into_iter().map(Step::view).collect()
 }
@@ -150,7 +153,7 @@ impl<'a> Plan<'a> {
                 for (task, message) in self.misplaced(object, &demand, template) {
                     // If one has no destination, the others have none either.
                     if self.may_move(task)
-                        && !self.propose(task, "Constraints", |_, _| Some(message))
+                        && !self.propose(task, "Constraints", |_| false, |_, _| Some(message))
                     {
                         break;
                     }
@@ -229,9 +232,14 @@ impl<'a> Plan<'a> {
                 if misses == MAX_MISSES || is_done {
                     break;
                 }
-                if self.may_move(task)
-                    && !self.propose(task, "Fuller", |plan, to| plan.why_spread(task, agent, to))
-                {
+                if !self.may_move(task) {
+                    continue;
+                }
+                let zones = self.zone_counts(task);
+                let is_out = |to| zones.is_worse(to);
+                if !self.propose(task, "Fuller", is_out, |plan, to| {
+                    plan.why_spread(task, agent, to)
+                }) {
                     misses += 1;
                 }
             }
@@ -319,15 +327,16 @@ impl<'a> Plan<'a> {
             && self.affinities.allows_leaving(task, &self.steps)
     }
 
-    /// Proposes a move if the allocator has a destination and `why` finds it better. Returns
-    /// whether it did.
+    /// Proposes a move if the allocator has a destination that `is_out` does not reject, and `why`
+    /// finds it better. Returns whether it did.
     fn propose(
         &mut self,
         task: TaskRef<'a>,
         reason: &'static str,
+        is_out: impl Fn(AgentId) -> bool,
         why: impl FnOnce(&Self, &Agent) -> Option<String>,
     ) -> bool {
-        let Some(place) = self.find(task, |_| false) else {
+        let Some(place) = self.find(task, is_out) else {
             return false;
         };
         let to = self.state.agents.get(&place.agent);

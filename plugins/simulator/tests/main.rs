@@ -34,3 +34,4 @@ mod traffic_hold;
 mod turns;
 mod volume_transfers;
 mod zone_loss;
+mod zone_spread;

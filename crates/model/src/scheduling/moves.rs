@@ -19,7 +19,7 @@ pub struct Move {
     pub from: String,
     /// Where it would be placed now.
     pub to: String,
-    /// A machine-readable reason: `Constraints`, `Fuller`, `Emptied`.
+    /// A machine-readable reason: `Constraints`, `Fuller`, `Zones`, `Emptied`.
     pub reason: String,
     /// A human-readable message.
     pub message: String,

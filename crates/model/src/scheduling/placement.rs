@@ -9,6 +9,8 @@ use serde::{Deserialize, Serialize};
 
 /// The attribute that every agent has: its node's name.
 pub const NODE_ATTRIBUTE: &str = "machine";
+/// The attribute over whose values a workload's tasks are spread by default.
+pub const ZONE_ATTRIBUTE: &str = "zone";
 
 /// A template's `placement` field.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
@@ -23,7 +25,7 @@ pub struct Rules {
     /// Soft constraints, the most important first.
     #[serde(default)]
     pub preferences: Vec<Constraint>,
-    /// If `true`, `unique` and `maxPer` also count the tasks of other versions.
+    /// If `false`, `unique` and `maxPer` do not count the tasks of other versions.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub across_versions: Option<bool>,
 }

@@ -13,7 +13,7 @@ use imbl::OrdMap;
 use imbl::ordmap::DiffItem;
 use kelson_model::id::AgentId;
 use kelson_model::object::Namespace;
-use kelson_model::placement::NODE_ATTRIBUTE;
+use kelson_model::placement::{NODE_ATTRIBUTE, ZONE_ATTRIBUTE};
 use kelson_model::template::TaskTemplate;
 use kelson_scheduler_api::{Demand, Offer, SeatId};
 use kelson_state::State;
@@ -31,6 +31,8 @@ pub(crate) struct CapacityIndex {
     order: BTreeSet<AgentRank>,
     /// The indexed agents, by node name.
     by_node: BTreeMap<String, BTreeSet<AgentId>>,
+    /// The number of indexed agents in each zone.
+    zones: BTreeMap<String, usize>,
     /// The offers in flight, by agent.
     offered: BTreeMap<AgentId, Vec<OfferedCapacity>>,
     /// The agents on which each seat has offers in flight.
@@ -94,7 +96,7 @@ impl CapacityIndex {
         }
     }
 
-    /// Updates the node index for an agent whose record was `before`.
+    /// Updates the node and zone indexes for an agent whose record was `before`.
     fn index_node(&mut self, before: Option<&Agent>, after: Option<&Agent>) {
         let place = |agent: &Agent| Some((attribute(agent, NODE_ATTRIBUTE)?.to_owned(), agent.id));
         let is_same = |before: &Agent, after: &Agent| {
@@ -118,6 +120,19 @@ impl CapacityIndex {
         if let Some((node, id)) = after.and_then(place) {
             self.by_node.entry(node).or_default().insert(id);
         }
+        if let Some(zone) = before.and_then(|it| attribute(it, ZONE_ATTRIBUTE))
+            && let Some((zone, count @ 2..)) = self.zones.remove_entry(zone)
+        {
+            self.zones.insert(zone, count - 1);
+        }
+        if let Some(zone) = after.and_then(|it| attribute(it, ZONE_ATTRIBUTE)) {
+            *self.zones.entry(zone.to_owned()).or_default() += 1;
+        }
+    }
+
+    /// The zones that have schedulable agents.
+    pub(crate) fn zones(&self) -> impl ExactSizeIterator<Item = &String> {
+        self.zones.keys()
     }
 
     /// The schedulable agents, by ascending free capacity.

@@ -5,8 +5,8 @@
 //! taking that much at once, and then to those with the fewest. Agents with a reservation for the
 //! namespace come before all others, in the same order, until it is used. With `groupBy`, each
 //! attribute value has its own *lane* of agents, reserving ones first, and the lane with the fewest
-//! tasks is next. *Guarantees:* a rejected agent is not revisited, so a demand costs at most its
-//! tasks plus one visit per agent.
+//! tasks is next. Otherwise `zone_spread.rs` balances spread tasks over zones. *Guarantees:* a
+//! rejected agent is not revisited, so a demand costs at most its tasks plus one visit per agent.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -25,6 +25,7 @@ use super::Declines;
 use super::capacity_index::CapacityIndex;
 use super::pools::{PoolId, Pools};
 use super::self_anti_affinity::SelfAntiAffinity;
+use super::zone_spread::ZoneSpread;
 
 /// The minimum number of agents over which a workload is spread, if possible. One task per agent
 /// would cost the kernel, the network and the agents a message for each task.
@@ -109,6 +110,7 @@ pub(super) struct Search {
     lanes: Option<Lanes>,
     /// Places the first tasks, while there are unoccupied attribute values.
     anti_affinity: Option<SelfAntiAffinity>,
+    zones: Option<ZoneSpread>,
     domains: TopologyConstraints,
     /// Agents that may refuse a task again, used only as a last resort.
     suspect: Vec<AgentId>,
@@ -198,6 +200,9 @@ impl Search {
         let may_prefer = lanes.is_none() && !context.is_remainder;
         Self {
             anti_affinity: may_prefer.then(|| SelfAntiAffinity::new(context)).flatten(),
+            zones: may_prefer
+                .then(|| ZoneSpread::new(context, whole, share))
+                .flatten(),
             share,
             begun: None,
             at: None,
@@ -233,6 +238,9 @@ impl Search {
         self.has_found = true;
         if let Some(capacity) = context.capacities.get(found.0) {
             self.domains.add_task(capacity);
+        }
+        if let Some(zones) = &mut self.zones {
+            zones.add_tasks(context, found.0, found.1);
         }
         Some(found)
     }
@@ -356,6 +364,11 @@ impl Search {
         if let Some(found) = reserved.or_else(|| self.next_unoccupied(context)) {
             return Some(found);
         }
+        if let Some(mut zones) = self.zones.take() {
+            let found = self.next_zoned(context, &mut zones, max);
+            self.zones = Some(zones);
+            return found;
+        }
         if let Some((count, agent)) = self.begun.take() {
             let given = self.count_on(context, agent, max.min(self.share - count));
             if given > 0 {
@@ -385,6 +398,38 @@ impl Search {
             }
         }
         None
+    }
+
+    /// The next agent of the zone with the fewest tasks. It visits only as many agents as it needs
+    /// to know that one.
+    fn next_zoned(
+        &mut self,
+        context: &SearchContext<'_>,
+        zones: &mut ZoneSpread,
+        max: u32,
+    ) -> Option<(AgentId, u32)> {
+        let used = std::mem::take(&mut self.revisit).into_iter();
+        let used = used.map(|(count, _, agent)| (count, agent));
+        for (count, agent) in used.chain(self.begun.take()) {
+            zones.enqueue(context, agent, count);
+        }
+        loop {
+            while !zones.is_decided(self.at.map(|(score, ..)| score))
+                && let Some(agent) = self.step_down(context)
+            {
+                if self.visited.insert(agent) {
+                    let count = context.state.live_at(context.demand.workload, agent);
+                    zones.enqueue(context, agent, count);
+                }
+            }
+            let candidate = zones.pop()?;
+            let batch = next_stop(candidate.count, self.share) - candidate.count;
+            let given = self.count_on(context, candidate.agent, max.min(batch));
+            if given > 0 {
+                zones.requeue(candidate, given);
+                return Some((candidate.agent, given));
+            }
+        }
     }
 
     /// Records a placement on an agent that had less than its share.

@@ -109,6 +109,17 @@ fn a_resumed_agent_takes_tasks_at_once_and_a_value_that_two_have_is_left_to_a_re
 }
 
 #[test]
+fn replicas_that_share_a_zone_are_spread_unless_they_prefer_it() {
+    let in_a = json!({"preferences": [{"attribute": "zone", "is": "a"}]});
+    for (placement, planned) in [(json!({}), &["web.1 agt_2 agt_4 Zones"][..]), (in_a, &[])] {
+        let mut world = World::new();
+        let [first, second, ..] = machines(&mut world, ["a", "a", "a", "b"]);
+        run(&mut world, "web", moving(2, placement), &[first, second]);
+        assert_eq!(plan(&world, USUAL), planned);
+    }
+}
+
+#[test]
 fn zones_are_made_even_again_one_task_at_a_time() {
     let mut world = World::new();
     let [first] = machines(&mut world, ["a"]);
