@@ -17,7 +17,7 @@ use kelson_scheduler_api::{Demand, Placement, SeatId, Suitable};
 use kelson_state::object::Object;
 use kelson_state::placement::{
     AgentCapacity, DisruptionBudgets, Matchers, PreemptionOutcome, Preemptor, TopologyConstraints,
-    capacity_without, demanded_template, has_topology_constraints,
+    capacity_without, counts_across_versions, demanded_template, has_topology_constraints,
 };
 use kelson_state::record::Agent;
 use kelson_state::{State, TaskRef};
@@ -33,6 +33,8 @@ const NOT_ALL_FREE: u32 = 16;
 const NO_CAPACITY: u32 = NO_FREE | NO_IN_PLACE | NOT_ALL_IN_PLACE | NOT_ALL_FREE;
 /// Despite [`NO_IN_PLACE`], a successor fits on this agent once all predecessors have stopped.
 const AFTER_ALL: u32 = 32;
+/// Only once a predecessor has stopped do `unique` and `maxPer` allow a successor on this agent.
+const AT_LIMIT: u32 = 64;
 /// Maximum number of preemption estimates in one call.
 const PREEMPTION_CHECKS: u32 = 512;
 
@@ -149,6 +151,7 @@ pub(crate) fn capacity_flags(
                 checks.next().is_some() && matches!(outcome(), PreemptionOutcome::Victims(_))
             })
     };
+    let is_across_versions = counts_across_versions(state, template);
     let flags = agents.iter().map(|(id, _)| {
         let agent = state.agents.get(id);
         let Some(agent) = agent.filter(|it| it.claim.is_none() && is_eligible(it)) else {
@@ -161,8 +164,8 @@ pub(crate) fn capacity_flags(
         let is_counted = own
             .iter()
             .any(|it| it.template_id() == successor.template_id);
-        let frees_domain =
-            template.placement.across_versions == Some(true) && domains.allow_replacement(agent);
+        let frees_domain = is_across_versions && domains.allow_replacement(agent);
+        let is_at_limit = frees_domain && !own.is_empty() && !domains.allow(agent);
         let is_in_place = is_free
             || !own.is_empty()
                 && (is_counted || frees_domain || domains.allow(agent))
@@ -177,6 +180,7 @@ pub(crate) fn capacity_flags(
             | unless(is_in_place, NO_IN_PLACE)
             | unless(are_all_in_place, NOT_ALL_IN_PLACE)
             | unless(are_all_free, NOT_ALL_FREE)
+            | unless(!is_at_limit, AT_LIMIT)
             | if is_in_place { 0 } else { after_all(id) }
     });
     Some(flags.collect())
@@ -349,11 +353,12 @@ impl<'a> Successor<'a> {
             )
         };
         let mut after = count();
+        let is_across_versions = counts_across_versions(self.state, &self.template);
         for capacity in &capacities {
             for task in old.get(&capacity.agent.id).into_iter().flatten() {
                 if task.template() == self.demand.template && task.template_id() != self.template_id
                 {
-                    after.add_task(capacity);
+                    after.add_successor(capacity, is_across_versions);
                 }
             }
         }

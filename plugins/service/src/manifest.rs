@@ -86,9 +86,10 @@ pub(crate) enum StartOrder {
 #[serde(rename_all = "camelCase", default)]
 pub(crate) struct Update {
     /// Disruption budget shared by rollouts, drains and preemption: a number, or a percentage such
-    /// as "25%". It is 1 if the old version may hold a static port that the new one needs.
+    /// as "25%". It is at least 1 if an old task must stop before its successor starts.
     pub(crate) max_unavailable: Amount,
-    /// Extra tasks allowed during a rollout: a number, or a percentage such as "25%".
+    /// Extra tasks allowed during a rollout: a number, or a percentage such as "25%". A single
+    /// instance that writes to a Volume surges only with another value than 1, such as "100%".
     pub(crate) max_surge: Amount,
     /// How long a new task must be healthy to count as available.
     pub(crate) min_healthy_time: Span,
@@ -101,6 +102,20 @@ pub(crate) struct Update {
     /// Whether to roll back or pause when the progress deadline passes, or a gate or an analysis
     /// fails.
     pub(crate) on_failure: OnFailure,
+}
+
+impl Update {
+    /// Whether `maxSurge` allows a surge and is not the default. A stored specification does not
+    /// show whether the default was written.
+    pub(crate) fn has_explicit_surge(&self) -> bool {
+        !matches!(self.max_surge, Amount::Count(0 | 1) | Amount::Percent(0))
+    }
+
+    /// Whether it asks for two versions of one instance to run side by side.
+    pub(crate) fn asks_for_overlap(&self) -> bool {
+        let needs_both = |step: &Step| step.keep_old || step.analysis.is_some();
+        self.has_explicit_surge() || self.steps.iter().any(needs_both)
+    }
 }
 
 impl Default for Update {

@@ -329,9 +329,18 @@ fn retire(view: &View<'_>, seats: &mut [SlotState<'_>], plan: &mut Plan) {
 /// Finds the slots that need a task now.
 fn fill(view: &View<'_>, clock: &RolloutClock, seats: &[SlotState<'_>], plan: &mut Plan) {
     // Without a surge, nothing starts next to a task that is stopping or that this plan stops.
+    // A scale-up does not wait for the long drain of a scale-down, unless that task holds data.
+    let is_replicated = view.spec.autoscale.as_ref().is_some_and(|it| it.max > 1);
+    let scale_up = view
+        .scale_up
+        .filter(|_| is_replicated && !view.spec.template.has_volumes);
     let is_clear = |seat: &SlotState<'_>| {
-        let mut tasks = seat.slot.tasks.iter();
-        view.spec.update.leeway.surge > 0 || tasks.all(|task| task.state.is_terminal())
+        let is_gone = |task: &&Task| {
+            task.state.is_terminal()
+                || task.template_id == view.template_of(task.slot)
+                    && scale_up.is_some_and(|it| it.supersedes(task))
+        };
+        view.spec.update.leeway.surge > 0 || seat.slot.tasks.iter().all(is_gone)
     };
     // A slot that has run before never waits: the lower ones may need it for their quorum.
     let is_unready = |it: &&SlotState<'_>| !it.is_served() && !it.is_fresh_working;

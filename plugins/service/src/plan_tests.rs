@@ -36,6 +36,7 @@ fn spec(instances: u32) -> Spec {
         is_success_final: false,
         is_start_ordered: false,
         has_topology_constraints: false,
+        has_limit: false,
         group_by: None,
         actions: Vec::new(),
         selection: Default::default(),

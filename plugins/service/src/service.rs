@@ -6,8 +6,8 @@ use std::rc::Rc;
 
 use kelson_sdk::serde_json::Value;
 use kelson_sdk::{
-    Call, Check, Cluster, Description, Health, Problem, Scheduler, Status, Successors, Task,
-    Tending, Turn, Unmet, Work, Workload,
+    BySlot, Call, Check, Cluster, Description, Health, Problem, Scheduler, Status, Successors,
+    Task, Tending, Turn, Unmet, Work, Workload,
 };
 
 use crate::desired_slots::{DesiredSlots, Selection};
@@ -437,6 +437,12 @@ impl ServiceCache {
                 false => successors.anywhere(work, task),
             }
         };
+        // Blue-green steps wait for a spare agent, because they promise to keep the old tasks.
+        let is_at_limit = spec.has_limit
+            && spec.update.leeway.away == 0
+            && pass.extras.standby.is_empty()
+            && reach.is_none_or(|it| it.kept == 0)
+            && lacks_spare_agent(work, tasks, want, &mut new.borrow_mut());
         let view = View {
             fit_after: &fit_after,
             has_free_capacity: &|| new.borrow_mut().has_free_capacity(work),
@@ -446,7 +452,9 @@ impl ServiceCache {
             roster,
             reach,
             scale_up: pass.extras.scaling.and_then(|it| it.scale_up),
-            must_stop_first: self.is_port_shared(row, want, &spec.ports, tasks, turn) || is_crowded,
+            must_stop_first: self.is_port_shared(row, want, &spec.ports, tasks, turn)
+                || is_crowded
+                || is_at_limit,
             is_port_fixed,
             name: work.name(),
             now: turn.now,
@@ -539,6 +547,27 @@ impl ServiceCache {
             self.waited = Some(None);
         }
     }
+}
+
+/// Whether `unique` or `maxPer` leaves no place for a new task until an old one has stopped. That
+/// is not yet so during a replacement, which will free a place.
+fn lacks_spare_agent(
+    work: &Work<'_, '_>,
+    tasks: &[&Task],
+    want: TargetVersion,
+    successors: &mut Successors,
+) -> bool {
+    let is_replacing = |slot: &[&Task]| {
+        let mut present = slot.iter().filter(|it| !it.state.is_terminal());
+        let is_stopping = |it: &&Task| !it.is_live() && work.cluster.is_reachable(it.agent);
+        present.next().is_some_and(is_stopping) || present.any(|it| it.is_live())
+    };
+    let mut old = tasks
+        .iter()
+        .filter(|it| it.is_live() && it.template_id != want.template_id);
+    !BySlot(tasks).any(is_replacing)
+        && old.any(|it| successors.is_at_limit(work, it))
+        && !successors.has_free_capacity(work)
 }
 
 /// The desired slots of a Service.

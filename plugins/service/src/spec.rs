@@ -5,11 +5,12 @@ use std::rc::Rc;
 
 use kelson_sdk::serde_json::Value;
 use kelson_sdk::template::{Constraint, Template};
-use kelson_sdk::{Backoff, Leeway, Problem};
+use kelson_sdk::{Backoff, Leeway, Placement, Problem, field};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::actions::Action;
+use crate::containers::items;
 use crate::desired_slots::Selection;
 use crate::group_placement::GroupResources;
 use crate::manifest::{self, Manifest, RestartPolicy, StartOrder};
@@ -48,7 +49,9 @@ pub struct Spec {
     pub is_container_group: bool,
     /// Whether its constraints limit the tasks per topology domain.
     pub has_topology_constraints: bool,
-    /// The attribute of its first `groupBy`.
+    /// Whether it has a `unique` or `maxPer` constraint.
+    pub has_limit: bool,
+    /// The attribute over whose values a scale-down keeps the instances balanced.
     pub group_by: Option<String>,
     /// The actions, run as gates or manually.
     pub actions: Vec<Action>,
@@ -143,7 +146,18 @@ impl Spec {
             Constraint::Agent | Constraint::Limit | Constraint::Other => None,
         });
         let autoscale = Autoscale::read(spec, manifest.instances);
+        let selection = manifest.kill_selection.unwrap_or_default();
+        // Otherwise the slot numbers or `killSelection` decide which instances stop.
+        let is_zoned = autoscale.is_some()
+            && selection == Selection::Highest
+            && manifest.template.placement == Placement::Spread;
+        let has_limit = constraints.contains(&Constraint::Limit);
         let rollout_size = manifest.instances.max(autoscale.is_some().into());
+        let mut update = Update::from_manifest(&manifest.update, rollout_size);
+        let most = autoscale.as_ref().map_or(manifest.instances, |it| it.max);
+        if most == 1 && writes_shared_volume(spec) && !manifest.update.asks_for_overlap() {
+            update.leeway = update.leeway.without_surge();
+        }
         Ok(Self {
             instances: manifest.instances,
             specified_instances: manifest.instances,
@@ -151,16 +165,16 @@ impl Spec {
             backoff: manifest.restart.backoff,
             is_success_final: manifest.restart.policy == Some(RestartPolicy::OnFailure),
             is_start_ordered: manifest.start_order == Some(StartOrder::Ordered),
-            update: Update::from_manifest(&manifest.update, rollout_size),
+            update,
             ports: Ports::from_manifest(&manifest),
             sidecars: manifest.lineup,
             needs,
             is_container_group: crate::containers::is_group(spec),
-            has_topology_constraints: group_by.is_some()
-                || constraints.contains(&Constraint::Limit),
-            group_by,
+            has_topology_constraints: group_by.is_some() || has_limit,
+            has_limit,
+            group_by: group_by.or_else(|| is_zoned.then(|| "zone".to_owned())),
             actions: Action::all(&manifest),
-            selection: manifest.kill_selection.unwrap_or_default(),
+            selection,
             steps: manifest.update.steps,
             template: Rc::new(manifest.template),
         })
@@ -172,11 +186,20 @@ impl Spec {
     }
 }
 
+/// Whether a program of an instance mounts a Volume for writing.
+fn writes_shared_volume(spec: &Value) -> bool {
+    let sidecars = items(&spec["sidecars"]).map(|(_, it)| it);
+    sidecars
+        .chain([spec])
+        .flat_map(|task| items(&task["init"]).map(|(_, it)| it).chain([task]))
+        .flat_map(|program| items(field!(run.mounts).of(program)))
+        .any(|(_, it)| it.get("sharedVolume").is_some() && it["readOnly"] != true)
+}
+
 #[cfg(test)]
 mod tests {
     #![expect(clippy::unwrap_used, clippy::indexing_slicing, reason = "tests")]
     use super::*;
-    use kelson_sdk::Placement;
     use kelson_sdk::serde_json::json;
 
     fn whole() -> Value {
@@ -212,6 +235,31 @@ mod tests {
             spec.template.shape,
             "0.5 cpus and 256Mi, 2 gpus with port 8080"
         );
+    }
+
+    #[test]
+    fn the_only_writer_of_a_volume_does_not_surge_unless_it_asks_to() {
+        let run = json!({"mounts": [{"sharedVolume": "data", "path": "data"}]});
+        let reader = json!({"mounts": [{"sharedVolume": "data", "path": "a", "readOnly": true}]});
+        let blue_green = json!({"steps": [{"share": "100%", "keepOld": true}]});
+        for (spec, surge) in [
+            (json!({"run": run}), 0),
+            (json!({"init": [{"run": run}]}), 0),
+            (json!({"sidecars": [{"name": "a", "run": run}]}), 0),
+            (
+                json!({"run": run, "instances": 0, "autoscale": {"max": 1}}),
+                0,
+            ),
+            (json!({"run": run, "autoscale": {"max": 2}}), 1),
+            (json!({"run": run, "instances": 2}), 1),
+            (json!({"run": reader}), 1),
+            (json!({"actions": [{"name": "a", "run": run}]}), 1),
+            (json!({"run": run, "update": {"maxSurge": "100%"}}), 1),
+            (json!({"run": run, "update": blue_green}), 1),
+        ] {
+            let leeway = Spec::read(&spec).unwrap().update.leeway;
+            assert_eq!((leeway.surge, leeway.away), (surge, 1 - surge), "{spec}");
+        }
     }
 
     #[test]

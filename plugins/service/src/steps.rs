@@ -32,8 +32,8 @@ pub struct Step {
     /// Keeps the replaced tasks running until the step completes.
     #[serde(default)]
     pub keep_old: bool,
-    /// Keeps all traffic on the old version until the step completes. Needs keepOld and a share of
-    /// 100%.
+    /// With false, both versions get traffic during a blue-green step, which has keepOld, a share
+    /// of 100% and no analysis.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(with = "bool")]
     pub hold_traffic: Option<bool>,
@@ -73,6 +73,15 @@ impl Step {
             .ceil_of(instances)
             .min(instances - u32::from(needs_baseline))
     }
+}
+
+/// How many steps keep all traffic on the old version: the blue-green ones at the start. After any
+/// other step, the new version already serves.
+pub(crate) fn held_steps(steps: &[Step]) -> usize {
+    let is_held = |it: &&Step| {
+        it.keep_old && !it.is_partial() && it.hold_traffic.unwrap_or(it.analysis.is_none())
+    };
+    steps.iter().take_while(is_held).count()
 }
 
 /// The stored progress of a rollout.
@@ -213,9 +222,7 @@ impl Progress {
 
     /// Whether the current step keeps traffic from the new version.
     pub(crate) fn holds_traffic(&self, steps: &[Step]) -> bool {
-        steps
-            .get(self.passed.len())
-            .is_some_and(|it| it.hold_traffic == Some(true))
+        self.passed.len() < held_steps(steps)
     }
 
     /// The gates of the current step.

@@ -1,4 +1,4 @@
-//! Blue-green steps with `holdTraffic`: which generations are on standby.
+//! Blue-green steps: which generations are on standby.
 //!
 //! During such a step, the serving tasks and those on standby are planned apart, so each side
 //! replaces, moves and scales its own. *Guarantees*: a version that is rolled back or superseded
@@ -26,6 +26,13 @@ pub(crate) fn update_standby(
     }
     let want = TargetVersion::for_workload(&work.row);
     let mut next = BTreeSet::from_iter(is_held.then_some(want.generation));
+    if is_held {
+        // The version may have started under an earlier generation, before the hold.
+        let new = instances
+            .iter()
+            .filter(|it| it.template_id == want.template_id && it.is_live());
+        next.extend(new.map(|it| it.generation));
+    }
     for task in instances
         .iter()
         .filter(|it| standby.contains(&it.generation))

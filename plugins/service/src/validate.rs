@@ -9,6 +9,7 @@ use kelson_sdk::{Amount, Field, Problem, Span, field};
 use crate::containers::items;
 use crate::manifest::Manifest;
 use crate::spec::Ports;
+use crate::steps::held_steps;
 use crate::{actions, containers, group_placement, groups};
 
 /// Maximum number of tasks of a Service with sidecars, so that one pass fits in a turn's fuel.
@@ -158,8 +159,7 @@ fn check_gates(spec: &Manifest, problems: &mut Vec<Problem>) {
 fn check_update(spec: &Manifest, problems: &mut Vec<Problem>) {
     let is_none = |amount| matches!(amount, Amount::Count(0) | Amount::Percent(0));
     let (surge, unavailable) = (spec.update.max_surge, spec.update.max_unavailable);
-    // 1 is the default, and cannot be distinguished from an explicit value.
-    let is_explicit = surge != Amount::Count(1) && !is_none(surge);
+    let is_explicit = spec.update.has_explicit_surge();
     let (template, steps) = (&spec.template, &spec.update.steps);
     let has_fixed_port = !Ports::from_manifest(spec).fixed.is_empty();
     let is_alone = template.has_volumes || has_fixed_port;
@@ -170,17 +170,15 @@ fn check_update(spec: &Manifest, problems: &mut Vec<Problem>) {
              keepOld",
         ));
     }
-    let mut has_traffic = false;
-    for (place, step) in steps.iter().enumerate() {
-        let is_held = step.hold_traffic == Some(true);
-        if is_held && (has_traffic || !step.keep_old || step.share != Amount::Percent(100)) {
+    let held = held_steps(steps);
+    for (place, step) in steps.iter().enumerate().skip(held) {
+        if step.hold_traffic == Some(true) {
             problems.push(Problem::new(
                 field!(update.steps[place].holdTraffic),
                 "both versions must run in full, and no earlier step may give the new one traffic: \
-                 begin with {share: 100%, keepOld: true, holdTraffic: true}",
+                 begin with {share: 100%, keepOld: true}",
             ));
         }
-        has_traffic |= !is_held;
     }
     if template.has_volumes {
         if is_explicit {

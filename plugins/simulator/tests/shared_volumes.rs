@@ -61,10 +61,7 @@ fn user(names: &[&str], mut spec: Value) -> Value {
 }
 
 fn database() -> Value {
-    user(
-        &["data"],
-        json!({"update": {"maxSurge": 0, "maxUnavailable": 1}}),
-    )
+    user(&["data"], json!({}))
 }
 
 fn on(node: &str) -> Value {

@@ -8,7 +8,7 @@ use crate::built_in::{World, each_way, key};
 const WEB: &str = "Service/web";
 
 fn deploy(world: &mut World, command: &str) {
-    let steps = json!([{"share": "100%", "keepOld": true, "holdTraffic": true}]);
+    let steps = json!([{"share": "100%", "keepOld": true}]);
     let spec = json!({
         "instances": 2, "run": {"command": command}, "ports": [{"name": "http"}],
         "update": {"steps": steps},

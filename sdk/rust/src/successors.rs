@@ -14,6 +14,7 @@ const NO_IN_PLACE: u32 = 4;
 const NOT_ALL_IN_PLACE: u32 = 8;
 const NOT_ALL_FREE: u32 = 16;
 const AFTER_ALL: u32 = 32;
+const AT_LIMIT: u32 = 64;
 
 /// Whether the successor of a task could be placed once that task has stopped.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -87,6 +88,13 @@ impl Successors {
     pub fn fits_after_all(&mut self, work: &Work<'_, '_>, task: &Task) -> bool {
         let flags = self.flags(work, task.agent).filter(|it| it & OPEN != 0);
         flags.is_some_and(|it| it & NO_IN_PLACE == 0 || it & AFTER_ALL != 0)
+    }
+
+    /// Whether `unique` or `maxPer` keeps a successor off the task's agent until the task has
+    /// stopped.
+    pub fn is_at_limit(&mut self, work: &Work<'_, '_>, task: &Task) -> bool {
+        self.flags(work, task.agent)
+            .is_some_and(|it| it & AT_LIMIT != 0)
     }
 
     /// Whether some agent could take a successor without stopping a task.

@@ -8,7 +8,6 @@ pub(crate) mod init;
 pub(crate) mod local;
 pub(crate) mod plan;
 mod plan_loss;
-mod plan_placement;
 pub(crate) mod render;
 pub(crate) mod scale;
 pub(crate) mod schema;

@@ -100,20 +100,6 @@ pub(crate) async fn run(arguments: &Plan, context: &Context) -> Result<Exit> {
                 step.object
             ));
         }
-        if step.object.kind == "Service"
-            && let Some(before) = live.objects().get(&step.object)
-            && let Some(after) = draft.desired.loaded.object(&step.object)
-            && super::plan_placement::may_exceed_limit(
-                &before.spec.value(),
-                &after.desired.spec.value(),
-            )
-        {
-            eprint_line(&format!(
-                "warning: {} can exceed its unique or maxPer constraint during this rollout; set \
-                 placement.acrossVersions to true to prevent that, or to false to accept it",
-                step.object
-            ));
-        }
     }
     if let Some(file) = &arguments.out {
         let planned = (&arguments.place, draft.desired.revision.as_ref());

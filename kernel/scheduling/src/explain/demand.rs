@@ -13,8 +13,8 @@ use kelson_model::text::pluralize;
 use kelson_model::view::Explanation;
 use kelson_scheduler_api::{Demand, SeatId};
 use kelson_state::placement::{
-    FreeDevices, Matchers, TopologyConstraints, attribute, demanded_template,
-    explain_shared_volumes, has_free_ports,
+    FreeDevices, Matchers, TopologyConstraints, attribute, counts_across_versions,
+    demanded_template, explain_shared_volumes, has_free_ports,
 };
 use kelson_state::record::Agent;
 use kelson_state::report::{condition_row, explain_quota, line, short_list};
@@ -344,16 +344,13 @@ pub(super) fn explain_with(
         let (constraints, others) = (constraints.join(", "), in_brackets(&filter.ruled_out));
         let hint =
             full_value(&domains, &filter.left).unwrap_or_else(|| fixes::for_topology(&template));
-        let (versions, rollout_hint) = match template.placement.across_versions {
-            Some(true) => (
-                "any version",
-                "; a rollout without a spare agent needs update.maxUnavailable",
-            ),
-            Some(false) | None => ("this version", ""),
+        let versions = match counts_across_versions(state, &template) {
+            true => "any version",
+            false => "this version",
         };
         let message = format!(
             "{tasks} {wait}: every agent with free capacity already has the most tasks of \
-             {versions} allowed ({constraints}){others}{hint}{rollout_hint}"
+             {versions} allowed ({constraints}){others}{hint}"
         );
         return line("Constraints", message);
     }

@@ -26,8 +26,8 @@ pub use self::quota_victims::{QuotaEviction, quota_victims};
 pub(crate) use self::shared_volumes::SharedVolumes;
 pub use self::shared_volumes::explain_shared_volumes;
 pub use self::topology::{
-    TopologyConstraint, TopologyConstraints, has_topology_constraints, is_still_eligible,
-    max_tasks_under, tasks_by_agent,
+    TopologyConstraint, TopologyConstraints, counts_across_versions, has_topology_constraints,
+    is_still_eligible, max_tasks_under, tasks_by_agent,
 };
 pub(crate) use self::transfer_target::{Relocation, companions};
 pub(crate) use self::victims::MAX_PREEMPTED_AGENTS;

@@ -1,15 +1,16 @@
 //! Evaluates topology constraints, which apply to all tasks of a version together: `maxPer`,
 //! `cluster` and `groupBy`.
 //!
-//! Only tasks that have the same template and are not leaving their agent count, so that a rolling
-//! update or a drain does not block itself. A slot with volumes and no such task counts on its
-//! volumes' agent, where its next task will run. With `acrossVersions`, `maxPer` also counts the
-//! tasks of other versions until they have terminated.
+//! `groupBy` and `cluster` count only tasks that have the same template and are not leaving their
+//! agent, so that a rolling update or a drain does not block itself. `maxPer` also counts stopping
+//! tasks and those of other versions, until they have terminated. A slot with volumes and no such
+//! task counts on its volumes' agent, where its next task will run.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use kelson_model::agent::AgentState;
 use kelson_model::id::AgentId;
 use kelson_model::placement::{Constraint, Rule};
 use kelson_model::template::TaskTemplate;
@@ -133,7 +134,7 @@ impl TopologyConstraints {
             return Self::default();
         }
         let on_agents = tasks_by_agent(state, demand, template);
-        let outdated = other_versions_by_agent(state, demand, template);
+        let outdated = outgoing_by_agent(state, demand, template);
         for domain in &mut domains {
             let outdated = matches!(domain.bound, Bound::MaxPer(_)).then_some(&outdated);
             for (agent, count) in [Some(&on_agents), offered, outdated]
@@ -167,7 +168,7 @@ impl TopologyConstraints {
         self.domains.iter().all(|domain| domain.allows(agent))
     }
 
-    /// Like [`Self::allow`], once a task that `acrossVersions` counts there has terminated.
+    /// Like [`Self::allow`], once a task of another version there has terminated.
     pub fn allow_replacement(&self, agent: &Agent) -> bool {
         self.domains.iter().all(|domain| match domain.bound {
             Bound::MaxPer(_) => !domain.is_exceeded_at(agent),
@@ -216,6 +217,18 @@ impl TopologyConstraints {
     /// Whether there is nothing to count.
     pub fn is_empty(&self) -> bool {
         self.domains.is_empty()
+    }
+
+    /// Counts the successor of another version's task on its agent. A limit that counts across
+    /// versions already includes that task.
+    pub fn add_successor(&mut self, capacity: &AgentCapacity, is_across_versions: bool) {
+        for domain in &mut self.domains {
+            if !(is_across_versions && matches!(domain.bound, Bound::MaxPer(_)))
+                && let Some(value) = capacity.attribute(&domain.attribute)
+            {
+                *domain.counts.entry(value.to_owned()).or_default() += 1;
+            }
+        }
     }
 
     /// Counts one more task on an agent.
@@ -329,24 +342,39 @@ pub fn tasks_by_agent(
     on_agents
 }
 
-/// The number of tasks per agent that only `acrossVersions` counts, including stopping ones.
-fn other_versions_by_agent(
+/// Whether `unique` and `maxPer` count the tasks of other versions. `apply` evaluates them for
+/// claims, so the default depends on the cluster version.
+pub fn counts_across_versions(state: &State, template: &TaskTemplate) -> bool {
+    let written = template.placement.across_versions;
+    written.unwrap_or(state.cluster_version >= 5)
+}
+
+/// The number of tasks per agent that only `maxPer` counts: those of other versions, and those that
+/// are stopping.
+fn outgoing_by_agent(
     state: &State,
     demand: &Demand,
     template: &TaskTemplate,
 ) -> BTreeMap<AgentId, u32> {
     let mut on_agents = BTreeMap::new();
-    if template.placement.across_versions == Some(true)
+    if counts_across_versions(state, template)
         && let Some(object) = state.object_of(demand.workload)
         && let Some(generation) = object.generation_of(demand.generation)
     {
-        let outdated = state.live_tasks_of(demand.workload).filter(|task| {
+        // An unreachable agent may never report the exit.
+        let is_stopping = |task: &TaskRef<'_>| {
+            let agent = state.agents.get(&task.agent());
+            state.cluster_version >= 5
+                && task.stop().is_some()
+                && agent.is_some_and(|it| it.state == AgentState::Ready)
+        };
+        let outgoing = state.live_tasks_of(demand.workload).filter(|task| {
             task.template() == demand.template
-                && !generation.template_ids.contains(&task.template_id())
+                && (!generation.template_ids.contains(&task.template_id()) || is_stopping(task))
                 // A slot with volumes is already counted on their agent.
                 && requested_volumes(state, &object.key, task.slot(), &template.volumes).is_empty()
         });
-        for task in outdated {
+        for task in outgoing {
             *on_agents.entry(task.agent()).or_default() += 1;
         }
     }
