@@ -216,6 +216,7 @@ mod tests {
             forbids_root: false,
             workload_generation: None,
             task_address: None,
+            readiness_port: None,
             priority: Default::default(),
             restart: None,
             volumes: Vec::new(),

@@ -8,6 +8,7 @@ use std::sync::atomic::{AtomicU16, Ordering};
 
 use kelson_agent::ShutdownMode;
 use kelson_model::task::{CheckState, TaskState};
+use kelson_proto::v1;
 use support::{FakeKernel, script, start};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
@@ -116,6 +117,39 @@ async fn readiness_is_an_axis_of_its_own() {
             seen.last(1).filter(|status| status.ready).cloned()
         })
         .await;
+    agent.stop(ShutdownMode::StopTasks).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_default_check_gates_a_new_task_and_is_not_added_to_a_running_one() {
+    let (kernel, directory) = (FakeKernel::start().await, tempfile::tempdir().unwrap());
+    let agent = start(directory.path(), &kernel).await;
+    let template = checked(serde_json::Value::Null);
+    let order = |port: u16| {
+        v1::assignment::Order::Run(v1::TaskSpec {
+            name: "test.0".to_owned(),
+            namespace: "default".to_owned(),
+            kind: "Service".to_owned(),
+            workload: "test".to_owned(),
+            template_json: template.to_string(),
+            ports: [("http".to_owned(), port.into())].into(),
+            readiness_port: Some("http".to_owned()),
+            ..v1::TaskSpec::default()
+        })
+    };
+    let (closed, port) = (free_port(), free_port());
+    kernel.run_with(1, &template, &[("http", closed)], true);
+    assert!(kernel.wait_state(1, TaskState::Running).await.ready);
+    kernel.assign(1, 2, order(closed));
+    kernel.assign(2, 1, order(port));
+    assert!(!kernel.wait_state(2, TaskState::Running).await.ready);
+    serve(port, Arc::new(AtomicU16::new(200))).await;
+    kernel
+        .wait("readiness", |seen| {
+            seen.last(2).filter(|status| status.ready).cloned()
+        })
+        .await;
+    assert!(kernel.seen().last(1).unwrap().ready);
     agent.stop(ShutdownMode::StopTasks).await;
 }
 

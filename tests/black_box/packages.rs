@@ -37,6 +37,7 @@ spec:
     env: {TEXT: $(vars.text)}
   resources: {cpus: $(vars.cpus), memory: 16Mi}
   ports: [{name: web, servicePort: 80}]
+  readiness: none
   volumes: [{name: data, size: 1Mi, path: data}]
   stop: {signal: SIGKILL, drain: 0s}
   update: {minHealthyTime: 100ms}

@@ -61,7 +61,7 @@ test("a namespace shows the workloads and Routes of its children @slow", async (
   const inChild = (manifest: string) => manifest.replace(`"${project.name}"`, `"${child}"`);
   await project.push(
     {
-      "app.yaml": inChild(project.service("v1", { ports: [{ name: "http" }] })),
+      "app.yaml": inChild(project.service("v1", { ports: [{ name: "http" }], readiness: "none" })),
       "route.yaml": inChild(project.manifest("Route", "site", route)),
     },
     "Add a site",

@@ -59,6 +59,9 @@ pub struct TaskOrder {
     /// Its priority, capped by its namespace.
     #[serde(default, skip_serializing_if = "Priority::is_default")]
     pub priority: Priority,
+    /// The port of its default readiness check, which applies if it has no other check.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub readiness_port: Option<String>,
     /// The permission to restart it in place, which is stored apart because it can be revoked.
     #[serde(skip)]
     pub restart: Option<RestartPolicy>,
@@ -298,6 +301,15 @@ impl TaskOrder {
         })
     }
 
+    /// The TCP check of [`Self::readiness_port`].
+    pub fn default_readiness(&self) -> Option<Probe> {
+        let port = *self.ports.get(self.readiness_port.as_ref()?)?;
+        Some(Probe {
+            kind: ProbeKind::Tcp { port },
+            timing: ProbeTiming::from(&Check::default()),
+        })
+    }
+
     /// The task's slot, parsed from the suffix of its name.
     fn slot(&self) -> Option<u32> {
         self.name.rsplit_once('.')?.1.parse().ok()
@@ -397,7 +409,7 @@ impl TaskOrder {
         check: Option<&Check>,
         environment: &Environment,
     ) -> Result<Option<Probe>, LaunchError> {
-        let Some(check) = check.filter(|it| !it.image) else {
+        let Some(check) = check.filter(|it| !it.image && !it.none) else {
             return Ok(None);
         };
         let port = |name: &str| {
@@ -486,6 +498,7 @@ mod tests {
             forbids_root: false,
             workload_generation: None,
             task_address: None,
+            readiness_port: None,
             priority: Default::default(),
             restart: None,
             volumes: vec![VolumeOrder {

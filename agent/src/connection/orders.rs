@@ -136,6 +136,7 @@ fn read_run(task: TaskId, generation: u64, spec: v1::TaskSpec) -> Order {
         forbids_root: spec.forbids_root,
         task_address: spec.task_address.parse().ok(),
         priority: spec.priority.try_into().unwrap_or_default(),
+        readiness_port: spec.readiness_port,
         restart: spec.restart.map(Into::into),
         volumes,
     }))

@@ -42,7 +42,7 @@ impl Supervisor {
         }
     }
 
-    /// Adds the checks that come from the image, if it has been pulled.
+    /// Adds the checks that come from the image, if it has been pulled, or else the default one.
     pub(super) fn with_image_checks(
         &self,
         order: &TaskOrder,
@@ -58,6 +58,9 @@ impl Supervisor {
                 *probe = images.last().and_then(|it| image_probe(check, it));
             }
         }
+        if plan.health.is_none() && plan.readiness.is_none() {
+            plan.readiness = order.default_readiness();
+        }
         Arc::new(plan)
     }
 
@@ -67,7 +70,12 @@ impl Supervisor {
             && let (Some(order), Some(plan)) = (&entry.order, &entry.plan)
             && order.template.checks().any(|it| it.image)
         {
-            let plan = self.with_image_checks(order, LaunchPlan::clone(plan));
+            let mut plan = LaunchPlan::clone(plan);
+            // The default check stood in until the image was known.
+            if order.template.readiness.is_none() {
+                plan.readiness = None;
+            }
+            let plan = self.with_image_checks(order, plan);
             let settings = self.settings(order, Some(&plan));
             self.tasks.entry(task).and_modify(|entry| {
                 entry.machine.set_settings(settings);

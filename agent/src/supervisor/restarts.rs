@@ -9,9 +9,11 @@ use crate::restart::{check_upstream, save_state, sync_state};
 
 impl Supervisor {
     /// Applies a newer order for a task that the agent already has.
-    pub(super) fn update(&mut self, order: TaskOrder) {
+    pub(super) fn update(&mut self, mut order: TaskOrder) {
         let (task, policy) = (order.task, order.restart.clone());
         if let Some(entry) = self.tasks.get_mut(&task) {
+            // A task keeps the checks that it started with, so a new one takes none out of service.
+            order.readiness_port = entry.order.take().and_then(|it| it.readiness_port);
             entry.order = Some(order);
         }
         self.handle_input(task, Input::RestartPolicy(policy));

@@ -174,12 +174,11 @@ impl AssignmentPages {
                         shared_spec(task, self.texts.entry(id).or_insert_with(text))
                     };
                     let priority = self.state.priority_of(task.workload(), task.template());
+                    let (restart, readiness_port) = self.templates.policies(&self.state, task);
                     Wire::Run(v1::TaskSpec {
                         priority: priority.into(),
-                        restart: self
-                            .templates
-                            .restart_policy(&self.state, task)
-                            .map(Into::into),
+                        restart: restart.map(Into::into),
+                        readiness_port,
                         ..spec(task, run, common)
                     })
                 }
@@ -220,8 +219,9 @@ impl AssignmentPages {
     }
 }
 
-/// The ingress's default response timeout. No successor waits for a task that the autoscaler stops.
-const AUTOSCALE_DRAIN_MILLIS: u64 = 60_000;
+/// The maximum of `stop.drain`. No successor waits for a task that the autoscaler stops, and its
+/// drain ends with its last connection.
+const AUTOSCALE_DRAIN_MILLIS: u64 = 3_600_000;
 
 fn stop(reason: StopReason) -> v1::StopOrder {
     v1::StopOrder {

@@ -20,8 +20,9 @@ const MAX_CACHED_BYTES: usize = 8 << 10;
 /// differ in fields that do not affect a running task.
 type EncodedTemplates = BTreeMap<u64, (Arc<TaskTemplate>, Arc<str>)>;
 
-/// By workload, generation and template, with the index of the state that each was derived from.
-type Policies = BTreeMap<(WorkloadId, u64, u32), (Index, RestartPolicies)>;
+/// The restart policies and the default readiness port by workload, generation and template, with
+/// the index of the state that they were derived from.
+type Policies = BTreeMap<(WorkloadId, u64, u32), (Index, RestartPolicies, Option<String>)>;
 
 /// The cache that all sessions share.
 #[derive(Debug, Clone, Default)]
@@ -55,21 +56,29 @@ impl TemplateEncoder {
         ids.all(|id| cache.contains_key(&id))
     }
 
-    /// The restart policy of a task. A change of policy changes its tasks, so one that was derived
-    /// since the task's last change still holds.
-    pub(super) fn restart_policy(&self, state: &State, task: TaskRef<'_>) -> Option<RestartPolicy> {
+    /// The restart policy and the default readiness port of a task. A change of policy changes its
+    /// tasks, and the port counts only at the start, so what was derived since the task's last
+    /// change still holds.
+    pub(super) fn policies(
+        &self,
+        state: &State,
+        task: TaskRef<'_>,
+    ) -> (Option<RestartPolicy>, Option<String>) {
         let mut cache = self.cache.1.lock().unwrap_or_else(PoisonError::into_inner);
         if cache.len() > MAX_CACHED {
             cache.clear();
         }
         let key = (task.workload(), task.generation(), task.template());
-        let (index, policies) = cache
-            .entry(key)
-            .or_insert_with(|| (state.index, RestartPolicies::default()));
-        if !(task.changed()..=state.index).contains(index) {
-            (*index, *policies) = (state.index, RestartPolicies::default());
+        let derive = || {
+            let port = state.default_readiness_port(task);
+            (state.index, RestartPolicies::default(), port)
+        };
+        let entry = cache.entry(key).or_insert_with(derive);
+        if !(task.changed()..=state.index).contains(&entry.0) {
+            *entry = derive();
         }
-        policies.of(state, task)
+        let (_, policies, port) = entry;
+        (policies.of(state, task), port.clone())
     }
 
     /// Encodes the template `id`. Blocks on the disk when a file's content is first stored.

@@ -22,6 +22,7 @@ mod ca_rotation;
 mod claims;
 mod clock;
 mod config;
+mod default_readiness;
 mod drift_size_limits;
 mod isolation;
 mod journal;

@@ -12,6 +12,7 @@ mod containers;
 mod cron_jobs;
 mod daemon_rollbacks;
 mod daemons;
+mod default_readiness;
 mod disruption;
 mod fairness;
 mod hostile;

@@ -239,7 +239,10 @@ fn check_task(spec: &Stateful, task: &TaskType, written: &Value) -> Vec<Problem>
             let why = "the server of a primary needs volumes, or it would restart empty";
             errors.push(Problem::new(field!(name), why));
         }
-        if written.get("readiness").is_none() {
+        if written
+            .get("readiness")
+            .is_none_or(|it| it.get("none").is_some())
+        {
             let why = "the server of a primary needs a readiness check that a follower passes only \
                  when it has caught up";
             errors.push(Problem::new(field!(name), why));

@@ -519,3 +519,19 @@ fn a_certificate_with_an_empty_path_is_the_same_as_none() {
     );
     assert_ne!(normal(", certificate: {path: tls}"), normal(""));
 }
+
+#[test]
+fn readiness_none_is_accepted_by_the_loader_and_by_editors() {
+    let kinds = in_the_box();
+    let text = "apiVersion: kelson/v1\nkind: Service\nmetadata: {name: a}\nspec: {run: {command: a}, readiness: none}\n";
+    let files = [("a.yaml", text.as_bytes())];
+    let loaded = load_with(&files, &kinds, &mut ParseCache::default());
+    let template = TaskTemplate::from_spec(&first_of(&loaded).desired.spec.value(), "");
+    assert!(template.unwrap().readiness.unwrap().none);
+    let validator = jsonschema::validator_for(&editor_schema(&kinds)).unwrap();
+    for (readiness, is_valid) in [("none", true), ("tcp", false)] {
+        let mut manifest = good();
+        manifest["spec"]["readiness"] = json!(readiness);
+        assert_eq!(validator.is_valid(&manifest), is_valid, "{readiness}");
+    }
+}

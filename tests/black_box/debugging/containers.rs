@@ -24,6 +24,7 @@ fn a_container_is_entered_as_its_user_and_reached_on_its_own_loopback() {
     let spec = json!({
         "run": {"image": image.push(&registry, "web:1").unwrap().reference},
         "ports": [{"name": "http", "containerPort": 8080}],
+        "readiness": "none",
         "update": {"minHealthyTime": "500ms"},
         "stop": {"grace": "100ms"},
     });

@@ -42,7 +42,7 @@ pub struct TaskTemplate {
     /// The health check. Without one, a running task is healthy.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub health: Option<Check>,
-    /// The readiness check. Without one, readiness equals health.
+    /// The readiness check. Without one, readiness follows health or the default TCP check.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub readiness: Option<Check>,
     /// How the task is stopped.
@@ -183,6 +183,9 @@ pub struct Check {
     /// Whether it is the image's HEALTHCHECK.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub image: bool,
+    /// Whether it is `readiness: none`, which probes nothing and turns off the default check.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub none: bool,
 }
 
 impl Default for Check {
@@ -193,6 +196,7 @@ impl Default for Check {
             command: None,
             grpc: None,
             image: false,
+            none: false,
             interval: ten_seconds(),
             timeout: two_seconds(),
             grace: thirty_seconds(),

@@ -68,6 +68,12 @@ fn allow_shorthands(schema: &mut Value) {
         Value::Array(values) => values.iter_mut().for_each(allow_shorthands),
         Value::Null | Value::Bool(_) | Value::Number(_) | Value::String(_) => {}
     }
+    if let Some(check) = schema.pointer_mut("/properties/readiness")
+        && check.pointer("/properties/none").is_some()
+    {
+        *check =
+            json!({"description": check.get("description"), "anyOf": [check, {"const": "none"}]});
+    }
 }
 
 /// Rewrites a schema's local `$ref`s for its new location at `base`.

@@ -1,5 +1,5 @@
 //! Rewrites the shorthands of a task template to the form that its schema describes: `env` as a
-//! list, and unquoted integers and booleans in `env`, `args` and `user`.
+//! list, `readiness: none`, and unquoted integers and booleans in `env`, `args` and `user`.
 
 use std::collections::BTreeMap;
 
@@ -35,6 +35,10 @@ pub(crate) fn expand(
             errors.extend(env_to_mapping(env));
         }
         template.at_mut("/run/user").into_iter().for_each(quote);
+        template
+            .at_mut("/readiness")
+            .into_iter()
+            .for_each(none_to_mapping);
         for place in STRINGS {
             match template.at_mut(place).map(|node| &mut node.content) {
                 Some(Content::Sequence(items)) => items.iter_mut().for_each(quote),
@@ -44,6 +48,26 @@ pub(crate) fn expand(
         }
     }
     (expanded != *document).then_some(expanded)
+}
+
+/// Turns `none` into `{none: true}`.
+fn none_to_mapping(node: &mut Node) {
+    if node.as_text() != Some("none") {
+        return;
+    }
+    let value = Node {
+        content: Content::Scalar(Scalar {
+            text: "true".to_owned(),
+            is_plain: true,
+            scalar_type: ScalarType::Bool(true),
+        }),
+        ..*node
+    };
+    node.content = Content::Mapping(vec![Entry {
+        key: "none".to_owned(),
+        key_range: node.range(),
+        value,
+    }]);
 }
 
 /// Decimals are left to be rejected: a YAML formatter may turn `1.10` into `1.1`.
