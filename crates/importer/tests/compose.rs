@@ -53,6 +53,26 @@ fn keys_become_their_fields() {
 }
 
 #[test]
+fn only_the_members_of_a_cluster_get_traffic_before_they_are_ready() {
+    let pair = |image: &str, peer: &str| {
+        from_stdin(format!(
+            "services: {{a: {{image: x, command: 'join b:1'}}, b: {{image: {image}, environment: {{PEER: '{peer}:1'}}}}}}"
+        ))
+    };
+    assert_shows(&pair("x", "a"), &["publishNotReady", "form a cluster"], &[]);
+    assert_shows(&pair("y", "a"), &[], &["publishNotReady"]);
+    assert_shows(&pair("x", "data"), &[], &["publishNotReady"]);
+    let checked = service("scale: 2, healthcheck: {test: 'curl http://a/up'}");
+    assert_shows(&checked, &["address: self"], &["publishNotReady"]);
+}
+
+#[test]
+fn a_global_service_can_pause_instead_of_rolling_back() {
+    let daemon = service("deploy: {mode: global, update_config: {failure_action: pause}}");
+    assert_shows(&daemon, &["onFailure: pause"], &["Unconverted"]);
+}
+
+#[test]
 fn a_service_that_would_be_less_safe_waits_with_its_dependents_until_it_is_accepted() {
     for fields in [
         "ports: ['192.0.2.1:80:80']",

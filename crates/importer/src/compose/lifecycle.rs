@@ -118,13 +118,16 @@ fn update(service: &Node, is_awaited: bool, workload: &mut Workload) {
         (0, batch)
     };
     let monitor = config.get("monitor").read(seconds).map(duration);
-    workload.fields.set("update", map! {
-        "maxSurge" => surge,
-        "maxUnavailable" => unavailable,
-        // Its dependents start at its first successful check.
-        "minHealthyTime" => monitor.or(is_awaited.then(|| "0s".to_owned())),
-        "onFailure" => (workload.kind == "Service" && config.get("failure_action").is(&["pause"])).then_some("pause"),
-    });
+    workload.fields.set(
+        "update",
+        map! {
+            "maxSurge" => surge,
+            "maxUnavailable" => unavailable,
+            // Its dependents start at its first successful check.
+            "minHealthyTime" => monitor.or(is_awaited.then(|| "0s".to_owned())),
+            "onFailure" => config.get("failure_action").is(&["pause"]).then_some("pause"),
+        },
+    );
 }
 
 fn dependencies(

@@ -39,7 +39,7 @@ fn is_internal(service: &Node, project: &Project<'_>) -> bool {
     })
 }
 
-fn names(name: &str, service: &Node, project: &Project<'_>, workload: &mut Workload) {
+fn own_names(name: &str, service: &Node) -> Vec<String> {
     let mut names = vec![name.to_owned()];
     names.extend(
         ["container_name", "hostname"]
@@ -48,9 +48,42 @@ fn names(name: &str, service: &Node, project: &Project<'_>, workload: &mut Workl
     );
     for network in service.get("networks").children() {
         names.extend(network.get("aliases").texts());
-        network.accept();
     }
     names.retain(|it| !it.is_empty());
+    names
+}
+
+/// Whether a value contains one of these host names as a whole word.
+fn has_host(node: &Node, names: &[String]) -> bool {
+    let is_separator = |c: char| !c.is_ascii_alphanumeric() && !"-_.".contains(c);
+    let text = node.peek().unwrap_or_default();
+    text.split(is_separator)
+        .any(|word| names.iter().any(|it| it == word))
+        || node.children().any(|it| has_host(it, names))
+}
+
+/// Whether it is a member of a cluster: it and another service of its image name each other.
+fn has_peer(name: &str, service: &Node, project: &Project<'_>) -> bool {
+    let addresses = |from: &Node, name: &str, to: &Node| {
+        let (keys, names) = (
+            ["command", "entrypoint", "environment"],
+            own_names(name, to),
+        );
+        keys.iter().any(|it| has_host(&from.get(it), &names))
+    };
+    let image = service.get("image").peek();
+    project.services.iter().any(|(other_name, other)| {
+        other_name != name
+            && image.is_some()
+            && other.get("image").peek() == image
+            && addresses(service, other_name, other)
+            && addresses(other, name, service)
+    })
+}
+
+fn names(name: &str, service: &Node, project: &Project<'_>, workload: &mut Workload) {
+    let mut names = own_names(name, service);
+    service.get("networks").children().for_each(Node::accept);
     let mut hosts = Vec::new();
     let extra = service.get("extra_hosts");
     let listed = extra.texts().into_iter().filter_map(|it| {
@@ -75,8 +108,11 @@ fn names(name: &str, service: &Node, project: &Project<'_>, workload: &mut Workl
         implied.push(("host.docker.internal".to_owned(), "host-gateway"));
     }
     if !workload.main.has_host_network {
-        // A server can bind to its own names, which a virtual IP would not allow.
-        if workload.instances.is_none_or(|it| it == 1) {
+        // A server can bind to its own names, which a virtual IP would not allow. A check that uses
+        // them must reach its own task, which gets no traffic before it has passed.
+        if workload.instances.is_none_or(|it| it == 1)
+            || has_host(&service.get("healthcheck.test"), &names)
+        {
             implied.extend(
                 names
                     .iter()
@@ -96,7 +132,6 @@ fn names(name: &str, service: &Node, project: &Project<'_>, workload: &mut Workl
             );
         }
         names.iter().for_each(|it| workload.alias(it));
-        workload.network.set("publishNotReady", true);
     }
     for (host, address) in implied {
         if !hosts.iter().any(|it| it.mentions("name", &host)) {
@@ -246,6 +281,10 @@ pub(super) fn convert(project: &Project<'_>, workloads: &mut Vec<Workload>, app:
             service.get("expose").accept();
         } else {
             ports::convert(service, is_internal(service, project), workload, app);
+            if has_peer(name, service, project) {
+                workload.network.set("publishNotReady", true);
+                app.note(service, &format!("{name} gets traffic before it is ready, so that it can form a cluster with its peers"));
+            }
         }
     }
     merge_sidecars(project, workloads, app);
