@@ -118,6 +118,19 @@ impl Client {
         Ok(MemberInfo::deserialize(&received.body).ok())
     }
 
+    /// The cluster version; `None` if the member does not report it.
+    ///
+    /// # Errors
+    /// When no member can be reached.
+    pub async fn cluster_version(&self) -> Result<Option<u32>, ClientError> {
+        let sent = transport::send(&self.address, Method::GET, "/v1/client", None, READ_TIMEOUT);
+        let response = sent.await?;
+        let version = response.headers().get("kelson-cluster-version");
+        let version = version.and_then(|it| it.to_str().ok()?.parse().ok());
+        self.accepted(transport::read(&self.address, response).await?)?;
+        Ok(version)
+    }
+
     /// Sends a GET request and returns the JSON body.
     ///
     /// # Errors

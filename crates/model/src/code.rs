@@ -137,6 +137,8 @@ codes! {
         UnreadableRevision = "K0149", "Revision cannot be read";
         /// The cluster's network settings cannot be applied, or a DNS alias is taken.
         BadNetwork = "K0150", "Conflicting network setting or alias";
+        /// A warning: objects will behave differently once the cluster is upgraded.
+        UpgradeChange = "K0151", "Behaviour changes with the upgrade";
     }
     Requests {
         /// The state has changed since the plan was made.
@@ -251,6 +253,7 @@ impl Code {
                 | Self::RepeatedDrift
                 | Self::VolumeLeft
                 | Self::OlderNotPromoted
+                | Self::UpgradeChange
         )
     }
 

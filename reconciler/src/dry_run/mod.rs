@@ -18,3 +18,4 @@ pub(crate) mod overlays;
 pub(crate) mod planner;
 pub(crate) mod report;
 pub(crate) mod source_name;
+mod upgrade_changes;

@@ -106,7 +106,9 @@ pub(crate) async fn run(arguments: &Plan, context: &Context) -> Result<Exit> {
         super::apply::save(file, &draft.plan, planned, &draft.record, &draft.mirror)?;
     }
     let source = draft.record.name.clone();
-    let (report, texts) = complete(&planner, draft, &client, context).await?;
+    let upgrade_changes = draft.upgrade_changes(&live, client.cluster_version().await?);
+    let (mut report, texts) = complete(&planner, draft, &client, context).await?;
+    report.warnings.extend(upgrade_changes);
     let palette = context.palette();
     let review = report.review(&source, &texts);
     match render_review(context.common.output, review) {

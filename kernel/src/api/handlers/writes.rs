@@ -22,7 +22,9 @@ pub(crate) async fn store_blob(Shared(kernel): Shared<Kernel>, body: Bytes) -> H
 
 /// Returns the cluster ID and time that a client needs before its first request.
 pub(crate) async fn client(Shared(kernel): Shared<Kernel>) -> HttpResult {
-    reply(grpc_service::client_handshake(&kernel))
+    // Not in the body, where clients reject unknown fields.
+    let version = [("kelson-cluster-version", kernel.state().cluster_version)];
+    Ok((version, reply(grpc_service::client_handshake(&kernel))?).into_response())
 }
 
 pub(crate) async fn requests(

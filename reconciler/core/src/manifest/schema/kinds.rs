@@ -14,6 +14,7 @@ use kelson_model::object::Namespace;
 use kelson_model::pool::AGENT_POOL;
 use kelson_model::route::ROUTE;
 use kelson_model::spec::Spec;
+use kelson_model::template::TaskTemplate;
 use kelson_model::template_reader::TemplateReader;
 use kelson_model::volume::VOLUME;
 use serde_json::Value;
@@ -279,6 +280,12 @@ impl Kinds {
         self.get(kind)
             .map(|it| it.reader().programs(spec))
             .unwrap_or_default()
+    }
+
+    /// The valid task templates of a specification.
+    pub fn task_templates(&self, kind: &str, spec: &Value) -> Vec<TaskTemplate> {
+        let read = self.get(kind).map(|it| it.reader().read(spec));
+        read.into_iter().flatten().flatten().collect()
     }
 
     /// Sets the scopes of the frameworks, by name.
