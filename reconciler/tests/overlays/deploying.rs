@@ -252,3 +252,29 @@ fn overlays_nest_eight_deep() {
         }
     }
 }
+
+#[test]
+fn a_percentage_follows_the_outermost_value_of_its_variable() {
+    let base = document("Service", "cache", "run: {command: $(vars.half)}");
+    let inner = "bases: [base]\nvars: {half: 50% of $(vars.size), size: 1Gi}";
+    let load = |vars: &str| {
+        let outer = format!("deploy: true\nbases: [cache/dev.yaml]\nvars: {{{vars}}}");
+        let mut repo = Repo::with(&[
+            ("a.yaml", &overlay("a", &outer)),
+            ("cache/.kelsonignore", "/*\n"),
+            ("cache/base/cache.yaml", &base),
+            ("cache/dev.yaml", &overlay("dev", inner)),
+        ]);
+        repo.load(None)
+    };
+    for (vars, wanted) in [("", "512Mi"), ("size: 6GiB", "3Gi"), ("half: 1Mi", "1Mi")] {
+        assert_eq!(manifest(&load(vars))["spec"]["run"]["command"], wanted);
+    }
+    for (vars, wanted) in [
+        ("size: large", "vars.size is not a size"),
+        ("half: 5% of $(vars.other)", "there is no variable other"),
+        ("half: $(vars.size)", "vars.half refers to another variable"),
+    ] {
+        assert_eq!(only_fault(&load(vars), Code::BadOverlay).message, wanted);
+    }
+}

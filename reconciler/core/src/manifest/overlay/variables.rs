@@ -6,6 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::mem::discriminant;
 use std::sync::Arc;
 
+use super::percentage::Percentage;
 use super::render::{Budget, overlay_error};
 use crate::manifest::diagnostics::error::SpanError;
 use crate::manifest::diagnostics::suggestions::nearest;
@@ -22,15 +23,28 @@ impl Variables {
     pub(super) fn with_defaults_from(&self, overlay: &Node) -> Result<Self, SpanError> {
         let mut all = self.clone();
         let own = overlay.at("/spec/vars").and_then(Node::as_mapping);
+        let (mut literals, mut derived) = (Vec::new(), Vec::new());
         for entry in own.unwrap_or_default() {
             let Content::Scalar(scalar) = &entry.value.content else {
                 continue;
             };
-            if scalar.text.contains(VARIABLE_PREFIX) {
-                let message = format!("vars.{} refers to another variable", entry.key);
-                return Err(overlay_error(&entry.value, message, "use a literal value"));
+            match Percentage::parse(&scalar.text) {
+                Some(percentage) => derived.push((entry, scalar, Some(percentage))),
+                None if scalar.text.contains(VARIABLE_PREFIX) => {
+                    let message = format!("vars.{} refers to another variable", entry.key);
+                    let hint = "use a literal value, or for a size, N% of $(vars.NAME)";
+                    return Err(overlay_error(&entry.value, message, hint));
+                }
+                None => literals.push((entry, scalar, None)),
             }
-            let value = || Arc::new((entry.value.clone(), scalar.clone()));
+        }
+        for (entry, scalar, percentage) in literals.into_iter().chain(derived) {
+            let (mut node, mut own) = (entry.value.clone(), scalar.clone());
+            if let Some(percentage) = percentage {
+                own.text = all.evaluate(percentage, &node)?;
+                node.content = Content::Scalar(own.clone());
+            }
+            let value = || Arc::new((node, own));
             let (node, given) = &**all.0.entry(entry.key.clone()).or_insert_with(value);
             if discriminant(&given.scalar_type) != discriminant(&scalar.scalar_type) {
                 let (name, is, was) = (&entry.key, node.describe(), entry.value.describe());
@@ -44,6 +58,16 @@ impl Variables {
             }
         }
         Ok(all)
+    }
+
+    fn evaluate(&self, percentage: Percentage<'_>, node: &Node) -> Result<String, SpanError> {
+        let name = percentage.variable;
+        let (value, given) = &**self.0.get(name).ok_or_else(|| self.unknown(name, node))?;
+        percentage.of(&given.text).ok_or_else(|| {
+            let message = format!("vars.{name} is not a size");
+            overlay_error(value, message, "write a whole number and a unit: 512Mi")
+                .with_related(node.position, "a percentage of it is taken here")
+        })
     }
 
     /// Substitutes variables in a tree, and records which were used.
