@@ -78,6 +78,20 @@ pub(crate) async fn resolve_address(
     }
 }
 
+/// Whether [`resolve_address`] selects a cluster that the user has configured, as opposed to a
+/// local `dev` or the default address.
+///
+/// # Errors
+/// The default credentials are unusable.
+pub(crate) fn is_cluster_configured(
+    given: Option<&str>,
+    credentials: Option<&Path>,
+) -> Result<bool, Failure> {
+    Ok(given.is_some_and(|it| !it.is_empty())
+        || credentials.is_some_and(|it| !it.as_os_str().is_empty())
+        || (local_dev().is_none() && load_default()?.is_some()))
+}
+
 fn dev_address(ready: &Ready) -> Result<Address, Failure> {
     let address: Address = ready.address.parse()?;
     Ok(address.supervised_by(Arc::new(ready.clone())))

@@ -7,5 +7,5 @@ mod discovery;
 mod retry;
 
 pub(crate) use credentials_lookup::{default_file as own_credentials, user_directory};
-pub(crate) use discovery::{local_dev, local_dev_at, resolve_address};
+pub(crate) use discovery::{is_cluster_configured, local_dev, local_dev_at, resolve_address};
 pub(crate) use retry::OutageRetry;

@@ -1,6 +1,8 @@
 //! `kelson package` on tiny packages, whose tasks print their options and sleep.
 
+mod authoring;
 mod capacity;
+mod derived_secrets;
 pub(crate) mod drill;
 mod git_catalog;
 mod immutable;
@@ -8,7 +10,7 @@ mod immutable;
 use std::os::unix::fs::PermissionsExt as _;
 
 use kelson_testkit::containers::{self, ImageBuilder, Registry};
-use kelson_testkit::{Cli, Dev, Look, Outcome, PortRange, TestRepo, skip};
+use kelson_testkit::{Cli, Dev, Look, Outcome, PortRange, TestRepo};
 use kelson_trust::AgeKey;
 use serde_json::{Value, json};
 
@@ -268,8 +270,21 @@ fn two_instances_keep_their_options_secrets_and_data_through_upgrade_and_uninsta
     let secret = "secrets/default/db-password.age";
     it.repo.git(&["rm", "--quiet", secret]).unwrap();
     it.repo.commit("forget the password").unwrap();
-    let said = it.ok(&dev, "install @/db --dry-run").stderr;
-    assert!(said.contains("volumes from an earlier install"), "{said}");
+    it.refused(&dev, "install @/db", 5, "volumes from an earlier install");
+    it.refused(
+        &dev,
+        "install @/db --dry-run --anyway",
+        0,
+        "earlier install",
+    );
+    let accepts = "  acceptsNewSecrets: [dev]\n  options:";
+    it.catalog
+        .edit("db/package.yaml", "  options:", accepts)
+        .unwrap();
+    it.ok(&dev, "install @/db --dry-run");
+    it.catalog
+        .edit("db/package.yaml", accepts, "  options:")
+        .unwrap();
     it.repo.git(&["checkout", "HEAD~", "--", secret]).unwrap();
     it.repo.commit("restore the password").unwrap();
     let said = it.ok(&dev, "install @/db --wait").stderr;
@@ -417,9 +432,10 @@ fn without_a_cluster_only_its_own_files_are_committed_beside_the_manifests() {
     repo.write("job.yaml", "not: [valid").unwrap();
     let before = it.status();
 
-    it.refused(&cli, "install @/db", 2, "start `kelson dev`");
-    it.refused(&cli, "install @/db --dry-run", 0, "");
-    it.refused(&cli, "install @/tiny --wait", 3, "");
+    it.refused(&cli, "install @/tiny", 3, "--profile production");
+    it.refused(&cli, "install @/db --profile dev", 2, "start `kelson dev`");
+    it.refused(&cli, "install @/db --profile dev --dry-run", 0, "");
+    it.refused(&cli, "install @/tiny --profile dev --wait", 3, "");
     let hook = repo.path().join(".git/hooks/pre-commit");
     repo.write(
         ".git/hooks/pre-commit",
@@ -427,10 +443,10 @@ fn without_a_cluster_only_its_own_files_are_committed_beside_the_manifests() {
     )
     .unwrap();
     std::fs::set_permissions(&hook, std::fs::Permissions::from_mode(0o755)).unwrap();
-    it.refused(&cli, "install @/tiny", 2, "not today");
+    it.refused(&cli, "install @/tiny --profile dev", 2, "not today");
     std::fs::remove_file(hook).unwrap();
 
-    let answer = it.json(&cli, "install @/tiny");
+    let answer = it.json(&cli, "install @/tiny --profile dev");
     assert_eq!(
         answer["skippedChecks"],
         json!(["prerequisites", "names", "capacity", "quota"])
@@ -451,9 +467,12 @@ fn without_a_cluster_only_its_own_files_are_committed_beside_the_manifests() {
 
     let head = repo.head().unwrap();
     assert!(
-        it.ok(&cli, "install @/tiny --name draft --no-commit")
-            .stderr
-            .contains("git add -f")
+        it.ok(
+            &cli,
+            "install @/tiny --profile dev --name draft --no-commit"
+        )
+        .stderr
+        .contains("git add -f")
     );
     assert!(repo.head().unwrap() == head && it.status().contains("?? packages/draft.yaml"));
     repo.git(&["rm", "-qf", "staged.yaml"]).unwrap();
@@ -468,8 +487,11 @@ fn without_a_cluster_only_its_own_files_are_committed_beside_the_manifests() {
 fn uninstall_deletes_an_uncommitted_overlay_only_on_request() {
     let it = Fixture::new();
     let (cli, repo) = (it.offline(), &it.repo);
-    it.ok(&cli, "install @/tiny");
-    it.ok(&cli, "install @/tiny --name draft --no-commit");
+    it.ok(&cli, "install @/tiny --profile dev");
+    it.ok(
+        &cli,
+        "install @/tiny --profile dev --name draft --no-commit",
+    );
     it.refused(
         &cli,
         "uninstall draft",
@@ -512,7 +534,7 @@ fn an_edited_or_deleted_secret_is_neither_committed_nor_replaced() {
     let (recipients, secret) = ("secrets/recipients", "secrets/default/db-password.age");
     repo.commit_file(recipients, AgeKey::generate().public(), "first")
         .unwrap();
-    it.ok(&cli, "install @/db");
+    it.ok(&cli, "install @/db --profile dev");
 
     repo.write(secret, "edited").unwrap();
     let edited = format!("uncommitted changes in {secret}");
@@ -524,11 +546,11 @@ fn an_edited_or_deleted_secret_is_neither_committed_nor_replaced() {
     it.refused(&cli, "upgrade db", 5, &deleted);
     it.refused(&cli, "upgrade db --no-commit", 5, &deleted);
     it.ok(&cli, "uninstall db");
-    it.refused(&cli, "install @/db", 5, &deleted);
+    it.refused(&cli, "install @/db --profile dev", 5, &deleted);
 
     std::fs::remove_file(repo.path().join(recipients)).unwrap();
     let deleted = format!("{recipients} is committed, but missing");
-    it.refused(&cli, "install @/db --name other", 5, &deleted);
+    it.refused(&cli, "install @/db --profile dev --name other", 5, &deleted);
 }
 
 #[test]
@@ -536,7 +558,7 @@ fn only_the_users_overlay_can_name_a_file_outside_the_package() {
     let it = Fixture::new();
     let (cli, repo) = (it.offline(), &it.repo);
     repo.commit_file("private.txt", "private", "first").unwrap();
-    it.ok(&cli, "install @/tiny");
+    it.ok(&cli, "install @/tiny --profile dev");
     let overlay = "kelson/packages/tiny.yaml";
     let patch = "  patches: [{target: {}, merge: {spec: {run: {files: [{path: a, source: private.txt}]}}}}]\n";
     let patched = repo.read(overlay).unwrap() + patch;
@@ -547,7 +569,7 @@ fn only_the_users_overlay_can_name_a_file_outside_the_package() {
         let files = format!("    files: [{{path: b, source: {source}}}]\n    env:");
         let service = SERVICE.replace("    env:", &files);
         it.catalog.write("tiny/base/service.yaml", service).unwrap();
-        for line in ["install @/tiny --name other", "upgrade tiny"] {
+        for line in ["install @/tiny --profile dev --name other", "upgrade tiny"] {
             it.refused(&cli, line, 1, "outside its folder");
         }
     }
@@ -563,7 +585,7 @@ fn a_new_package_is_no_plain_manifest_and_installs_from_its_folder() {
     it.ok(&cli, "new queue");
     it.repo.commit("a package").unwrap();
     assert_eq!(cli.json(&["validate"]).unwrap()["objects"], 1);
-    it.ok(&cli, "install ./queue");
+    it.ok(&cli, "install ./queue --profile dev");
     assert_eq!(cli.json(&["validate"]).unwrap()["objects"], 2);
 }
 
@@ -646,48 +668,5 @@ fn the_image_option_runs_a_container_in_place_of_the_distribution() {
         dev.ok(&["render", "--overlay", "tiny"])
             .unwrap()
             .contains("dependencies:")
-    );
-}
-
-#[test]
-fn a_new_package_passes_lint_and_test_and_a_failed_check_shows_its_log() {
-    if !rustix::process::geteuid().is_root() {
-        return skip("the client of a new package needs cluster DNS; run as root");
-    }
-    let it = Fixture::new();
-    let cli = it.offline();
-    it.ok(&cli, "new queue");
-    it.refused(&cli, "new queue", 5, "is not empty");
-    assert_eq!(it.ok(&cli, "lint queue").stdout, "valid: queue 0.1.0\n");
-    assert_eq!(it.json(&cli, "test ./queue")["level"], "alpha");
-    let resumed = it.ok(&cli, "test ./queue --resume --record");
-    assert!(resumed.stderr.contains("already passed"), "{resumed}");
-
-    it.repo
-        .edit("queue/tests/client.yaml", "retries: 3", "retries: 0")
-        .unwrap();
-    it.repo
-        .edit(
-            "queue/tests/smoke.yaml",
-            "  steps:",
-            "  set: {greeting: '${KELSON_ADDR}'}\n  steps:",
-        )
-        .unwrap();
-    let failed = it.run(&cli, "test ./queue --resume");
-    assert!(
-        failed.code == Some(1) && failed.stdout.contains("level: none"),
-        "{failed}"
-    );
-    assert!(
-        failed.stderr.contains("AssertionError: http://127.0.0.1:"),
-        "{failed}"
-    );
-    it.repo
-        .edit("queue/package.yaml", "0.1.0", "first")
-        .unwrap();
-    let answer = it.run(&cli, "lint ./queue -o json");
-    assert_eq!(
-        (answer.code, &answer.json().unwrap()["errors"][0]["line"]),
-        (Some(1), &json!(5))
     );
 }

@@ -1,5 +1,6 @@
 //! The result of an install, upgrade or uninstall: files to write and delete.
 
+use kelson_model::secret::SecretName;
 use kelson_reconciler::source::Edits;
 use kelson_reconciler_core::manifest::{decode_lossy, is_within};
 use similar::TextDiff;
@@ -24,7 +25,12 @@ pub struct Change {
     pub files: Edits,
     /// What the user should know, a sentence each.
     pub notes: Vec<String>,
+    /// A sentence for each derived secret that would keep a value which no longer works.
+    pub outdated: Vec<String>,
+    /// The secrets that are still to be generated.
     pub(crate) missing: Vec<MissingSecret>,
+    /// The secrets that get a new value.
+    pub(crate) generated: Vec<SecretName>,
 }
 
 impl Change {

@@ -1,9 +1,9 @@
 //! The checks of a change before it is written. The caller supplies what the cluster knows.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use kelson_model::code::Code;
-use kelson_model::object::ObjectKey;
+use kelson_model::object::{Namespace, ObjectKey};
 use kelson_model::source::Fault;
 use kelson_reconciler::{
     DesiredState, LoadOptions, ManifestChecker, Mirror, PlanOptions, PlanReport, Planner,
@@ -37,6 +37,27 @@ pub struct Validated {
     pub objects: Vec<ObjectKey>,
     /// What the user should know about errors in other manifests.
     pub note: Option<String>,
+    /// The objects whose earlier data would not accept these new secrets.
+    with_new_secrets: Vec<(ObjectKey, Vec<String>)>,
+}
+
+impl Validated {
+    /// The namespaces whose volumes [`Self::lockout`] needs.
+    pub fn volume_namespaces(&self) -> BTreeSet<&Namespace> {
+        let objects = self.with_new_secrets.iter();
+        objects.map(|it| &it.0.namespace).collect()
+    }
+
+    /// Why the servers would lock their clients out, given the objects that already have volumes.
+    pub fn lockout(&self, owners: &[ObjectKey]) -> Option<String> {
+        let mut all = self.with_new_secrets.iter();
+        let (owner, secrets) = all.find(|it| owners.contains(&it.0))?;
+        Some(format!(
+            "{owner} has volumes from an earlier install, whose data may reject the new secrets \
+             {}; restore the earlier ones from git, or delete the volumes",
+            secrets.join(", ")
+        ))
+    }
 }
 
 impl Checks<'_> {
@@ -75,9 +96,14 @@ impl Checks<'_> {
         let (change, after) = (self.change, self.after());
         let objects = verify_objects(change, &desired.loaded)?;
         let errors = self.errors(&after, desired)?;
+        let with_new_secrets = self.with_new_secrets(desired)?;
+        let mut validated = Validated {
+            objects,
+            note: None,
+            with_new_secrets,
+        };
         if errors.is_empty() {
-            let note = None;
-            return Ok(Validated { objects, note });
+            return Ok(validated);
         }
         let earlier = self.errors(self.before, &self.load(self.before)?)?;
         let own = new_errors(change, &earlier, &errors);
@@ -91,14 +117,37 @@ impl Checks<'_> {
         } else if !own.is_empty() {
             let message = "the change would make manifests invalid; nothing was written";
             return Err(Error::invalid(message, own));
-        } else if objects.is_empty() && after.instance(name).is_ok() {
+        } else if validated.objects.is_empty() && after.instance(name).is_ok() {
             let message = format!("errors in other manifests would block {name}");
             return Err(Error::invalid(message, errors));
         }
         let note = "other manifests have errors, and nothing is pruned until they are fixed; see \
                     `kelson validate`";
-        let note = Some(note.to_owned());
-        Ok(Validated { objects, note })
+        validated.note = Some(note.to_owned());
+        Ok(validated)
+    }
+
+    /// The objects of new instances that need their earlier secrets, with the generated ones.
+    fn with_new_secrets(
+        &self,
+        desired: &DesiredState,
+    ) -> Result<Vec<(ObjectKey, Vec<String>)>, Error> {
+        let mut found = Vec::new();
+        for instance in self.change.instances() {
+            let spec = &instance.package.spec;
+            let own = spec.secrets.iter().filter(|it| it.1.template.is_none());
+            let new = own.map(|it| instance.secret(it.0));
+            let new = new.filter(|it| self.change.generated.contains(it));
+            let new = Vec::from_iter(new.map(|it| it.to_string()));
+            if !new.is_empty()
+                && !spec.accepts_new_secrets.contains(&instance.record.profile)
+                && self.before.read(&instance.overlay())?.is_none()
+            {
+                let objects = desired.loaded.objects.iter().filter(|it| instance.owns(it));
+                found.extend(objects.map(|it| (it.desired.key.clone(), new.clone())));
+            }
+        }
+        Ok(found)
     }
 
     /// The errors of a source, and of the overlays of other environments.

@@ -42,6 +42,9 @@ pub struct PackageSpec {
     /// The secrets to generate, each as `INSTANCE-KEY`.
     #[serde(default)]
     pub secrets: BTreeMap<String, SecretSpec>,
+    /// The profiles whose servers accept new secrets on the volumes of an earlier install.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub accepts_new_secrets: Vec<String>,
     /// The packages to install first.
     #[serde(default)]
     pub dependencies: Vec<Dependency>,
@@ -321,6 +324,10 @@ impl PackageSpec {
         for (index, it) in self.upgrades.iter().enumerate() {
             let keys = it.keep.iter().chain(it.set.keys());
             all.extend(keys.map(|key| (format!("/spec/upgrades/{index}"), key.as_str())));
+        }
+        for (name, it) in &self.options {
+            let keys = it.bound_variables();
+            all.extend(keys.map(|key| (pointer_join("/spec/options", name), key)));
         }
         for (name, it) in &self.secrets {
             let keys = variables_in(it.template.as_deref().unwrap_or_default());

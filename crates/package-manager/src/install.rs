@@ -16,7 +16,7 @@ use crate::options::{Values, text_of};
 use crate::package::{DEV, PRODUCTION, Package};
 use crate::render::render;
 use crate::repository::Repository;
-use crate::secrets::{self, MissingSecret};
+use crate::secrets::{self, MissingSecret, is_encrypted};
 
 /// An option and its value as typed. `DEPENDENCY.OPTION` is for a dependency.
 pub(crate) type Setting = (String, String);
@@ -56,6 +56,7 @@ pub fn install(
     let mut instance = Instance::new(repository, place, (package, origin), &request.profile);
     let mut builder = Builder::new(repository, checker);
     builder.configure(&mut instance, catalog, &request.set)?;
+    instance.check_bounds()?;
     let overlay = instance.overlay_text();
     let (package, version) = (&instance.record.package, &instance.record.version);
     let message = match name == *package {
@@ -100,6 +101,7 @@ pub(crate) struct Builder<'a> {
     pub(crate) notes: Vec<String>,
     /// The secrets to replace.
     pub(crate) rotated: Vec<SecretName>,
+    outdated: Vec<String>,
 }
 
 impl<'a> Builder<'a> {
@@ -112,6 +114,7 @@ impl<'a> Builder<'a> {
             path: Vec::new(),
             notes: Vec::new(),
             rotated: Vec::new(),
+            outdated: Vec::new(),
         }
     }
 
@@ -199,6 +202,7 @@ impl<'a> Builder<'a> {
             let presets = presets.map(|(key, value)| (key.clone(), text_of(value)));
             let settings = Vec::from_iter(presets.chain(settings.iter().cloned()));
             self.configure(&mut instance, catalog, &settings)?;
+            instance.check_bounds()?;
             self.added.push(instance);
             return Ok(());
         };
@@ -259,12 +263,13 @@ impl<'a> Builder<'a> {
             reused: self.reused,
             files,
             notes: self.notes,
+            generated: missing.iter().map(|it| it.name.clone()).collect(),
             missing,
+            outdated: self.outdated,
         })
     }
 
-    /// Adds the files of existing secrets, and returns the secrets to generate, templates last.
-    /// Existing secrets cannot be decrypted here, so a template needs all its inputs to be new.
+    /// Adds the files of existing secrets, and returns the secrets to generate, derived ones last.
     fn secrets_to_generate(
         &mut self,
         instance: &Instance,
@@ -275,36 +280,21 @@ impl<'a> Builder<'a> {
         let mut missing = Vec::<MissingSecret>::new();
         for (key, spec) in all {
             let name = instance.secret(key);
-            let file = secrets::file_of(self.repository, &name)?;
+            let file = self.repository.secret_file(&name)?;
             if let Some(path) = &file {
                 files.insert(path.clone(), self.repository.read(path)?);
             }
-            let inputs = spec.inputs().map(|it| instance.secret(it));
-            let (new, old): (Vec<_>, Vec<_>) =
-                inputs.partition(|input| missing.iter().any(|it| it.name == *input));
-            if file.is_some()
-                && !new
-                    .iter()
-                    .chain([&name])
-                    .any(|it| self.rotated.contains(it))
-            {
-                let stale = |input| format!("the secret {name} is kept, and lacks the new {input}");
-                self.notes.extend(new.iter().map(stale));
+            let mut inputs = spec.inputs().map(|it| instance.secret(it));
+            let has_new_input = inputs.any(|input| missing.iter().any(|it| it.name == input));
+            if file.is_some() && !has_new_input && !self.rotated.contains(&name) {
                 continue;
             }
-            match old.first() {
-                Some(input) => self.notes.push(format!(
-                    "the secret {name} is not generated, because it needs the value of {input}; \
-                     write it with `kelson secret encrypt`"
-                )),
-                None => {
-                    let replaced = file
-                        .as_ref()
-                        .map(|_| format!("the secret {name} is replaced"));
-                    self.notes.extend(replaced);
-                    missing.push(MissingSecret::new(instance, key, spec, file)?);
-                }
+            if spec.template.is_some() && file.as_deref().is_some_and(|it| !is_encrypted(it)) {
+                let why = "it is stored on the members, so change it there";
+                self.outdated.push(secrets::outdated(&name, why));
+                continue;
             }
+            missing.push(MissingSecret::new(instance, key, spec, file)?);
         }
         Ok(missing)
     }

@@ -13,10 +13,10 @@ use serde_json::{Value, json};
 
 use crate::catalog::Origin;
 use crate::document::{Document, yaml};
-use crate::error::{Cause, Error};
+use crate::error::{Cause, Error, Field};
 use crate::format::{Dependency, Requirement};
 use crate::image::{IMAGE, RUNTIME};
-use crate::options::{NAME, Values, holds, text_of};
+use crate::options::{NAME, Values, evaluate, holds, text_of};
 use crate::package::{Files, Package, bases_of, profile_path, variables_of};
 use crate::repository::Repository;
 
@@ -129,14 +129,32 @@ impl Instance {
         format!("{}.yaml", self.folder)
     }
 
-    /// All variables: the profile's, overridden by the user's.
+    /// All variables: the profile's, overridden by the user's, with percentages evaluated.
     ///
     /// # Errors
     /// The profile is missing or invalid.
     pub fn values(&self) -> Result<Values, Error> {
         let mut values = self.package.defaults(&self.record.profile)?;
         values.extend(self.set.clone());
-        Ok(values)
+        let evaluated = |(key, it): (&String, &Value)| (key.clone(), evaluate(it, &values));
+        Ok(values.iter().map(evaluated).collect())
+    }
+
+    /// Checks the bounds that depend on other options, and the values that do.
+    pub(crate) fn check_bounds(&self) -> Result<(), Error> {
+        let values = self.values()?;
+        for (key, option) in self.package.options() {
+            let value = values.get(key).map(text_of).unwrap_or_default();
+            option.check_bounds(&value, &values).map_err(|why| {
+                let message = format!(
+                    "invalid value for the option \"{key}\" of {}: {why}",
+                    self.package.name
+                );
+                let hint = format!("{key}: {}", option.description);
+                Error::new(Cause::Request, message, hint).at(Field::Option(key.to_owned()))
+            })?;
+        }
+        Ok(())
     }
 
     /// The image that replaces its distribution.

@@ -16,6 +16,7 @@ mod checkout;
 mod checks;
 mod confinement;
 mod connect;
+mod derived_secret;
 mod document;
 mod drill_format;
 mod error;
@@ -46,6 +47,7 @@ pub use change::Change;
 pub use checkout::{Checkout, write_files};
 pub use checks::{Checks, Validated, check_names};
 pub use connect::ConnectionView;
+pub use derived_secret::{DerivedSecret, SecretValues};
 pub use drill_format::{Drill, Episode, MetricsEndpoint, OutsidePort, Role, Scale};
 pub use error::{Cause, Error, Field};
 pub use format::{

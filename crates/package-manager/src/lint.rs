@@ -127,7 +127,8 @@ impl Linter<'_> {
             .upgrades
             .iter()
             .flat_map(|it| it.profiles.values());
-        for profile in of_options.chain(of_rules) {
+        let of_secrets = &package.spec.accepts_new_secrets;
+        for profile in of_options.chain(of_rules).chain(of_secrets) {
             self.take(package.defaults(profile), SPEC_FILE);
         }
         let tests = self.take(package.tests(), SPEC_FILE);

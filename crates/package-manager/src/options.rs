@@ -1,11 +1,12 @@
 //! Typed options, and their values as overlay variables.
 
+use std::cmp::Ordering;
 use std::collections::BTreeMap;
 use std::fmt::Display;
 use std::str::FromStr;
 
 use kelson_model::quantity::{Bytes, MilliCpus, Millis, ParseQuantityError};
-use kelson_reconciler_core::manifest::{convert_bytes, convert_cpus, convert_duration};
+use kelson_reconciler_core::manifest::{Percentage, convert_bytes, convert_cpus, convert_duration};
 use regex::Regex;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
@@ -163,14 +164,8 @@ impl OptionSpec {
 
     /// Parses what a user typed. A variable keeps its YAML type, which `default` shows.
     pub(crate) fn parse(&self, text: &str, default: Option<&Value>) -> Result<Value, String> {
-        let (value, amount) = self.kind.read(text)?;
-        let amount_of = |bound: &Value| self.kind.read(&text_of(bound)).ok()?.1;
-        if let Some(minimum) = self.minimum.as_ref().filter(|it| amount < amount_of(it)) {
-            return Err(format!("{text} is below the minimum, {}", text_of(minimum)));
-        }
-        if let Some(maximum) = self.maximum.as_ref().filter(|it| amount > amount_of(it)) {
-            return Err(format!("{text} is above the maximum, {}", text_of(maximum)));
-        }
+        let (value, _) = self.kind.read(text)?;
+        self.check_bounds(text, &Values::new())?;
         if !self.choices.is_empty() && !self.choices.iter().any(|it| self.is_same(it, &value)) {
             let choices = Vec::from_iter(self.choices.iter().map(text_of));
             return Err(format!("\"{text}\" is not one of {}", choices.join(", ")));
@@ -186,10 +181,42 @@ impl OptionSpec {
         Ok(value)
     }
 
-    /// Checks a value that is written in an overlay.
+    /// Checks `minimum` and `maximum`. One that is a percentage needs its variable in `values`.
+    pub(crate) fn check_bounds(&self, text: &str, values: &Values) -> Result<(), String> {
+        let amount_of = |text: &str| self.kind.read(text).ok()?.1;
+        for (bound, beyond, what) in [
+            (&self.minimum, Ordering::Less, "below the minimum"),
+            (&self.maximum, Ordering::Greater, "above the maximum"),
+        ] {
+            let Some(bound) = bound else { continue };
+            let limit = text_of(&evaluate(bound, values));
+            let amounts = amount_of(text).zip(amount_of(&limit));
+            if amounts.is_some_and(|(own, limit)| own.total_cmp(&limit) == beyond) {
+                let origin = percentage(bound).map(|it| format!(", which follows {}", it.variable));
+                let origin = origin.unwrap_or_default();
+                return Err(format!("{text} is {what}, {limit}{origin}"));
+            }
+        }
+        Ok(())
+    }
+
+    /// The options that its bounds refer to.
+    pub(crate) fn bound_variables(&self) -> impl Iterator<Item = &str> {
+        let bounds = self.minimum.iter().chain(&self.maximum);
+        bounds.filter_map(percentage).map(|it| it.variable)
+    }
+
+    /// Checks a value that is written in an overlay. A percentage is checked once it is evaluated.
     pub(crate) fn check(&self, value: &Value) -> Result<(), String> {
+        if self.is_percentage(value) {
+            return Ok(());
+        }
         self.check_type(value)?;
         self.parse(&text_of(value), None).map(drop)
+    }
+
+    fn is_percentage(&self, value: &Value) -> bool {
+        self.kind == OptionType::Bytes && percentage(value).is_some()
     }
 
     fn check_type(&self, value: &Value) -> Result<(), String> {
@@ -209,7 +236,9 @@ impl OptionSpec {
     /// The field of the declaration that is wrong, and why.
     pub(crate) fn check_declaration(&self) -> Result<(), (&'static str, String)> {
         for (field, bound) in [("minimum", &self.minimum), ("maximum", &self.maximum)] {
-            let Some(bound) = bound else { continue };
+            let Some(bound) = bound.as_ref().filter(|it| !self.is_percentage(it)) else {
+                continue;
+            };
             let (_, amount) = self
                 .kind
                 .read(&text_of(bound))
@@ -224,6 +253,16 @@ impl OptionSpec {
             Some(Ok(_)) | None => Ok(()),
         }
     }
+}
+
+fn percentage(value: &Value) -> Option<Percentage<'_>> {
+    Percentage::parse(value.as_str()?)
+}
+
+/// Evaluates a percentage of one of `values`, as the reconciler does. Other values are unchanged.
+pub(crate) fn evaluate(value: &Value, values: &Values) -> Value {
+    let size = percentage(value).and_then(|it| it.of(values.get(it.variable)?.as_str()?));
+    size.map_or_else(|| value.clone(), Value::from)
 }
 
 fn whole(pattern: &str) -> Result<Regex, regex::Error> {

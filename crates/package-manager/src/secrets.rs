@@ -2,19 +2,19 @@
 
 use std::collections::BTreeMap;
 
+use bytes::Bytes;
 use kelson_model::secret::{KeysReport, SECRETS_DIRECTORY, SecretName, SecretStorage, key_id};
 use kelson_model::time::WallTime;
 use kelson_trust::{CertificateAuthority, Plaintext, Secret, encrypt};
 
 use crate::change::Change;
+use crate::derived_secret::{DerivedSecret, SecretValues};
 use crate::error::{Cause, Error};
 use crate::format::{Generator, SecretSpec};
 use crate::instance::Instance;
-use crate::options::fill;
 use crate::repository::{Repository, joined};
 
 const RECIPIENTS: &str = "recipients";
-const CERTIFICATE_END: &str = "-----END CERTIFICATE-----";
 const HEAD: &str = "# The public keys for which secrets are encrypted, here and below.\n";
 
 /// A secret that has no file yet, or is rotated.
@@ -22,9 +22,7 @@ const HEAD: &str = "# The public keys for which secrets are encrypted, here and 
 pub(crate) struct MissingSecret {
     pub(crate) name: SecretName,
     generator: Generator,
-    /// Its template, in which only `$(secrets.KEY)` is left.
-    template: String,
-    key: String,
+    derived: Option<DerivedSecret>,
     /// The file with its previous value.
     replaces: Option<String>,
 }
@@ -37,21 +35,48 @@ impl MissingSecret {
         replaces: Option<String>,
     ) -> Result<Self, Error> {
         let name = instance.secret(key);
-        let encrypted = SecretStorage::Encrypted.extension();
-        if replaces.as_ref().is_some_and(|it| !it.ends_with(encrypted)) {
+        if replaces.as_deref().is_some_and(|it| !is_encrypted(it)) {
             let message = format!("cannot replace the secret {name}: it is stored on the members");
             return Err(Error::new(Cause::Conflict, message, "change it there"));
         }
-        let zone = Vec::from_iter(instance.namespace.as_str().rsplit('/')).join(".");
-        let template = spec.template.as_deref().unwrap_or_default();
         Ok(Self {
             name,
             generator: spec.generate,
-            template: fill(&template.replace("$(zone)", &zone), &instance.values()?),
-            key: key.to_owned(),
+            derived: DerivedSecret::new(instance, key, spec)?,
             replaces,
         })
     }
+
+    fn inputs(&self) -> impl Iterator<Item = &SecretName> {
+        self.derived.iter().flat_map(DerivedSecret::inputs)
+    }
+
+    fn generate(&self, inputs: &SecretValues, now: WallTime) -> Result<Plaintext, Error> {
+        let value = match (&self.derived, self.generator) {
+            (Some(derived), _) => return derived.render(inputs),
+            (None, Generator::Password | Generator::Template) => Secret::random::<16>(),
+            (None, Generator::CertificateAuthority) => {
+                CertificateAuthority::generate(&self.name.name, now).map(|it| it.to_pem())
+            }
+        };
+        let value = value.map_err(|error| self.failed(&error))?;
+        Plaintext::new(value.expose().as_bytes().to_vec()).map_err(|error| self.failed(&error))
+    }
+
+    fn failed(&self, why: &dyn std::fmt::Display) -> Error {
+        let message = format!("cannot generate the secret {}: {why}", self.name);
+        Error::new(Cause::Unreadable, message, "")
+    }
+}
+
+/// Whether a secret's file holds its value, and is not a marker.
+pub(crate) fn is_encrypted(path: &str) -> bool {
+    path.ends_with(SecretStorage::Encrypted.extension())
+}
+
+/// An item of [`Change::outdated`].
+pub(crate) fn outdated(name: &SecretName, why: &str) -> String {
+    format!("the secret {name} would keep its old value: {why}")
 }
 
 /// A directory and those above it, down to the root, which is empty.
@@ -62,19 +87,21 @@ fn ancestors(path: &str) -> impl Iterator<Item = &str> {
     [path].into_iter().chain(above).chain([""])
 }
 
-/// The file that the manifests of an instance resolve a secret to.
-pub(crate) fn file_of(
-    repository: &Repository,
-    secret: &SecretName,
-) -> Result<Option<String>, Error> {
-    for directory in ancestors(&repository.packages()) {
-        for path in SecretStorage::ALL.map(|kept| joined(directory, &secret.path(kept))) {
-            if repository.read(&path)?.is_some() {
-                return Ok(Some(path));
+impl Repository {
+    /// The file that the manifests of its instances resolve a secret to.
+    ///
+    /// # Errors
+    /// The repository cannot be read.
+    pub fn secret_file(&self, secret: &SecretName) -> Result<Option<String>, Error> {
+        for directory in ancestors(&self.packages()) {
+            for path in SecretStorage::ALL.map(|kept| joined(directory, &secret.path(kept))) {
+                if self.read(&path)?.is_some() {
+                    return Ok(Some(path));
+                }
             }
         }
+        Ok(None)
     }
-    Ok(None)
 }
 
 /// The nearest `secrets` directory in use, or the one at the root.
@@ -107,37 +134,28 @@ fn deleted_recipients(
     Ok(None)
 }
 
-/// `inputs` holds the latest value of each key. An instance's templates follow its other secrets.
-fn generate(
-    secret: &MissingSecret,
-    inputs: &mut BTreeMap<String, Secret>,
-    now: WallTime,
-) -> Result<Plaintext, String> {
-    let value = match secret.generator {
-        Generator::Password => Secret::random::<16>(),
-        Generator::CertificateAuthority => {
-            CertificateAuthority::generate(&secret.name.name, now).map(|it| it.to_pem())
-        }
-        Generator::Template => {
-            let mut text = secret.template.clone();
-            for (key, value) in &*inputs {
-                // A CA's key follows its certificate.
-                let public = value.expose().split_inclusive(CERTIFICATE_END).next();
-                text = text.replace(&format!("$(secrets.{key})"), public.unwrap_or_default());
-            }
-            Ok(Secret::new(text))
-        }
-    };
-    let value = value.map_err(|error| error.to_string())?;
-    let plaintext = Plaintext::new(value.expose().as_bytes().to_vec());
-    inputs.insert(secret.key.clone(), value);
-    plaintext.map_err(|error| error.to_string())
-}
-
 impl Change {
     /// The secrets that [`Self::generate_secrets`] will add.
     pub fn missing_secrets(&self) -> Vec<SecretName> {
         self.missing.iter().map(|it| it.name.clone()).collect()
+    }
+
+    /// The existing secrets that the missing ones are derived from, each with its encrypted file.
+    ///
+    /// # Errors
+    /// The repository cannot be read.
+    pub fn secret_inputs(
+        &self,
+        repository: &Repository,
+    ) -> Result<BTreeMap<SecretName, Bytes>, Error> {
+        let mut files = BTreeMap::new();
+        let inputs = self.missing.iter().flat_map(MissingSecret::inputs);
+        for input in inputs.filter(|it| !self.generated.contains(it)) {
+            if let Some(path) = repository.secret_file(input)?.filter(|it| is_encrypted(it)) {
+                files.extend(repository.read(&path)?.map(|it| (input.clone(), it)));
+            }
+        }
+        Ok(files)
     }
 
     /// Checks that [`Self::generate_secrets`] would replace no committed file.
@@ -150,7 +168,7 @@ impl Change {
         committed: &Repository,
     ) -> Result<(), Error> {
         for secret in &self.missing {
-            let deleted = match file_of(committed, &secret.name)? {
+            let deleted = match committed.secret_file(&secret.name)? {
                 Some(path) if secret.replaces.is_none() => Some(path),
                 _ => deleted_recipients(working, committed, &secret.name)?,
             };
@@ -168,15 +186,19 @@ impl Change {
     /// Adds the missing secrets, encrypted for the repository's `recipients`. Without that file,
     /// it adds one with the cluster's key.
     ///
+    /// `values` holds those [`Self::secret_inputs`] that the caller could decrypt. They are
+    /// encrypted again only for the cluster, because any committer can add a recipient. A secret
+    /// that lacks an input is reported in [`Self::outdated`] if it exists, and else in the notes.
+    ///
     /// # Errors
     /// No key is known, or the cluster could not decrypt the secrets.
     pub fn generate_secrets(
         &mut self,
         repository: &Repository,
         cluster: Option<&KeysReport>,
+        mut values: SecretValues,
         now: WallTime,
     ) -> Result<(), Error> {
-        let mut inputs = BTreeMap::new();
         for secret in std::mem::take(&mut self.missing) {
             let (directory, name) = (directory(repository)?, &secret.name);
             let (list, keys) = self.recipients(repository, &directory, name, cluster)?;
@@ -188,16 +210,35 @@ impl Change {
                 let hint = format!("add one with `kelson secret keys --public >> {list}`");
                 return Err(Error::new(Cause::Conflict, message, hint));
             }
-            let failed = |why: String| {
-                Error::new(
-                    Cause::Unreadable,
-                    format!("cannot generate the secret {name}: {why}"),
-                    "",
-                )
+            let is_of_cluster = |key: &String| {
+                let mut known = cluster.into_iter().flat_map(|it| &it.items);
+                known.any(|it| !it.dropped && key_id(key) == it.key)
             };
-            let value = generate(&secret, &mut inputs, now).map_err(failed)?;
-            let file =
-                encrypt(name, &value, &keys).map_err(|it| failed(format!("{list}: {it}")))?;
+            let is_usable = |it: &SecretName| {
+                values.contains_key(it)
+                    && (self.generated.contains(it) || keys.iter().all(is_of_cluster))
+            };
+            if let Some(input) = secret.inputs().find(|it| !is_usable(it)) {
+                let why = format!(
+                    "it needs the value of {input}; afterwards, pass that value to `kelson secret \
+                     encrypt {} -n {}`",
+                    input.name, input.namespace
+                );
+                match secret.replaces {
+                    Some(_) => self.outdated.push(outdated(name, &why)),
+                    None => self
+                        .notes
+                        .push(format!("the secret {name} is not generated: {why}")),
+                }
+                continue;
+            }
+            let value = secret.generate(&values, now)?;
+            let file = encrypt(name, &value, &keys);
+            let file = file.map_err(|it| secret.failed(&format!("{list}: {it}")))?;
+            values.insert(name.clone(), value);
+            if secret.replaces.is_some() {
+                self.notes.push(format!("the secret {name} is replaced"));
+            }
             let path = format!(
                 "{directory}/{name}.{}",
                 SecretStorage::Encrypted.extension()

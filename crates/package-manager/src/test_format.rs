@@ -118,6 +118,13 @@ pub enum Step {
         /// The slots whose volumes are deleted in between.
         #[serde(default, rename = "loseVolumes", skip_serializing_if = "Vec::is_empty")]
         lose_volumes: Vec<u32>,
+        /// Whether the instance's secrets are deleted in between.
+        #[serde(
+            default,
+            rename = "newSecrets",
+            skip_serializing_if = "std::ops::Not::not"
+        )]
+        new_secrets: bool,
     },
     /// Runs a shell command to success.
     Shell(String),

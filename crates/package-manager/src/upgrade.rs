@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use kelson_model::secret::SecretName;
 use kelson_reconciler::ManifestChecker;
 use kelson_reconciler::source::Edits;
 use serde_json::Value;
@@ -16,7 +17,6 @@ use crate::options::{Values, text_of, variables_in};
 use crate::overlay_edit::edited;
 use crate::package::bases_of;
 use crate::repository::{Repository, joined};
-use crate::secrets;
 
 /// What to change about an instance.
 #[derive(Debug, Clone, Default)]
@@ -76,15 +76,14 @@ pub fn upgrade(
     let mut builder = Builder::new(repository, checker);
     builder.configure(&mut new, catalog, &request.set)?;
     check_kept_options(&old, &new)?;
+    new.check_bounds()?;
     builder.notes = changed_options(&old, &new)?;
     builder.notes.extend(notes);
     for key in &request.rotate {
         check_rotation(&new, key)?;
         builder.rotated.push(new.secret(key));
     }
-    builder
-        .notes
-        .extend(outdated_secrets(&old, &new, &request.rotate)?);
+    builder.rotated.extend(outdated_secrets(&old, &new)?);
     let overlay = edit_overlay(repository, &old, &new)?;
     let message = match *from == to {
         true => format!("Update {name}"),
@@ -149,28 +148,14 @@ fn check_rotation(instance: &Instance, key: &str) -> Result<(), Error> {
     Err(Error::new(Cause::Request, message, hint))
 }
 
-/// A note for each composed secret that keeps the old value of an option.
-fn outdated_secrets(
-    old: &Instance,
-    new: &Instance,
-    rotated: &[String],
-) -> Result<Vec<String>, Error> {
+/// The derived secrets that contain an option whose value changes.
+fn outdated_secrets(old: &Instance, new: &Instance) -> Result<Vec<SecretName>, Error> {
     let (before, after) = (old.values()?, new.values()?);
-    let mut notes = Vec::new();
-    for (key, secret) in &new.package.spec.secrets {
-        let changed = variables_in(secret.template.as_deref().unwrap_or_default())
-            .find(|it| before.contains_key(*it) && before.get(*it) != after.get(*it));
-        let kept = secret
-            .inputs()
-            .find(|input| !rotated.iter().any(|it| it.as_str() == *input));
-        if let Some((option, input)) = changed.zip(kept) {
-            let name = new.secret(key);
-            notes.push(format!(
-                "the secret {name} keeps the old {option} until you --rotate {input}"
-            ));
-        }
-    }
-    Ok(notes)
+    let is_changed = |it: &str| before.contains_key(it) && before.get(it) != after.get(it);
+    let outdated = new.package.spec.secrets.iter().filter(|(_, secret)| {
+        variables_in(secret.template.as_deref().unwrap_or_default()).any(is_changed)
+    });
+    Ok(outdated.map(|(key, _)| new.secret(key)).collect())
 }
 
 fn check_intact(instance: &Instance, repository: &Repository, discard: bool) -> Result<(), Error> {
@@ -316,7 +301,7 @@ pub fn uninstall(
     }
     check_intact(&instance, repository, discard_edits)?;
     for key in instance.package.spec.secrets.keys() {
-        let path = secrets::file_of(repository, &instance.secret(key))?;
+        let path = repository.secret_file(&instance.secret(key))?;
         notes.extend(path.map(|it| format!("the secret {it} is kept for a later install")));
     }
     let paths = instance
@@ -341,7 +326,9 @@ pub fn uninstall(
         reused: Vec::new(),
         files,
         notes,
+        outdated: Vec::new(),
         missing: Vec::new(),
+        generated: Vec::new(),
     })
 }
 

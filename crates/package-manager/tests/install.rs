@@ -3,7 +3,8 @@
 use kelson_model::secret::{KeyView, KeysReport, key_id};
 use kelson_model::time::WallTime;
 use kelson_package_manager::{
-    Catalog, InstallRequest, Repository, UpgradeRequest, manifest_directory, uninstall, upgrade,
+    Catalog, InstallRequest, Repository, SecretValues, UpgradeRequest, manifest_directory,
+    uninstall, upgrade,
 };
 use kelson_reconciler::source::EditedSource;
 use kelson_trust::{AgeKey, CertificateAuthority, Secret};
@@ -211,11 +212,11 @@ fn secrets_are_generated_once_and_only_for_a_cluster_that_can_decrypt_them() {
     let mut change = install(&empty, &catalog, &request("web", &[])).unwrap();
     let error = change
         .clone()
-        .generate_secrets(&empty, None, now)
+        .generate_secrets(&empty, None, SecretValues::new(), now)
         .unwrap_err();
     assert!(error.hint.contains("secrets/recipients"), "{error}");
     change
-        .generate_secrets(&empty, Some(&report(&key)), now)
+        .generate_secrets(&empty, Some(&report(&key)), SecretValues::new(), now)
         .unwrap();
     let repository = empty.edited(change.files.clone());
     let open = |name: &str| {
@@ -249,8 +250,8 @@ fn secrets_are_generated_once_and_only_for_a_cluster_that_can_decrypt_them() {
         ..UpgradeRequest::default()
     };
     let unasked = upgrade(&lost, &catalog, &checker(), &unasked).unwrap();
-    assert_eq!(unasked.missing_secrets().len(), 1);
-    assert!(unasked.notes[0].contains("web-address is kept"));
+    let names = unasked.missing_secrets().into_iter().map(|it| it.name);
+    assert_eq!(Vec::from_iter(names), ["web-password", "web-address"]);
     assert!(refusal(rotate("address")).contains("--rotate password"));
     assert!(refusal(rotate("ca")).contains("cannot be rotated"));
     let lost = repository.edited([("secrets/default/web-address.age".to_owned(), None)].into());
@@ -258,8 +259,10 @@ fn secrets_are_generated_once_and_only_for_a_cluster_that_can_decrypt_them() {
         name: "web".to_owned(),
         ..UpgradeRequest::default()
     };
-    let without_input = upgrade(&lost, &catalog, &checker(), &plain_request).unwrap();
-    assert_eq!(without_input.missing_secrets(), []);
+    let mut without_input = upgrade(&lost, &catalog, &checker(), &plain_request).unwrap();
+    without_input
+        .generate_secrets(&lost, Some(&report(&key)), SecretValues::new(), now)
+        .unwrap();
     assert!(without_input.notes[0].contains("needs the value of default/web-password"));
     assert!(refusal(rotate("pasword")).contains("has no secret"));
 
@@ -280,7 +283,12 @@ fn secrets_are_generated_once_and_only_for_a_cluster_that_can_decrypt_them() {
         },
     )
     .unwrap();
-    let error = other.generate_secrets(&removed, Some(&report(&AgeKey::generate())), now);
+    let error = other.generate_secrets(
+        &removed,
+        Some(&report(&AgeKey::generate())),
+        SecretValues::new(),
+        now,
+    );
     assert!(
         error
             .unwrap_err()

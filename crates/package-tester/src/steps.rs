@@ -160,15 +160,30 @@ impl<'a> Run<'a> {
                 );
                 self.run_plan(&key, name, parameters).await
             }
-            Step::Reinstall { lose_volumes } => {
+            Step::Reinstall {
+                lose_volumes,
+                new_secrets,
+            } => {
+                let instance = self.instance()?;
                 self.uninstall().await?;
                 for slot in lose_volumes {
                     self.delete_volumes(*slot).await?;
+                }
+                if *new_secrets {
+                    self.delete_secrets(&instance).await?;
                 }
                 self.install(None).await
             }
             Step::Shell(script) => self.shell(script).await,
         }
+    }
+
+    async fn delete_secrets(&self, instance: &Instance) -> Result<()> {
+        for key in instance.package.spec.secrets.keys() {
+            let path = format!("secrets/{}.age", instance.secret(key));
+            self.cluster.output("git", &["rm", "-q", &path]).await?;
+        }
+        self.cluster.commit("Delete the secrets").await.map(drop)
     }
 
     async fn kill(&self, victims: &[TaskRow]) -> Result<()> {

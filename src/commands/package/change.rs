@@ -12,7 +12,7 @@ use kelson_model::report::API_VERSION;
 use kelson_model::secret::{KeyView, KeysReport, key_id};
 use kelson_package_manager::Checkout;
 use kelson_package_manager::{
-    Change, ConnectionView, DEV, InstallRequest, Origin, PRODUCTION, UpgradeRequest,
+    Change, ConnectionView, DEV, InstallRequest, Origin, PRODUCTION, SecretValues, UpgradeRequest,
 };
 use kelson_reconciler::{ManifestChecker, PlanReport};
 use kelson_trust::AgeKey;
@@ -20,6 +20,7 @@ use serde::Serialize;
 
 use super::browse::InstanceView;
 use super::catalogs::{self, CatalogFlags};
+use super::checks::refuse_unless;
 use super::cluster::Cluster;
 use super::connections;
 use super::progress::{self, Goal};
@@ -27,6 +28,8 @@ use crate::commands::inspect::status::short_revision;
 use crate::commands::inspect::wait::parse_duration;
 use crate::commands::manifests::local::open_checker;
 use crate::commands::manifests::plan::now_wall;
+use crate::commands::security::secret::decrypt_on_member;
+use crate::connect::is_cluster_configured;
 use crate::context::Context;
 use crate::exit::{Exit, Failure};
 use crate::output::{Format, Progress, emit, eprint_line, print, sanitize, sanitize_lines};
@@ -88,8 +91,8 @@ struct Selection {
     /// Set an option, or with DEPENDENCY.OPTION one of a new dependency; may be repeated
     #[arg(long, value_name = "OPTION=VALUE", value_parser = parse_setting)]
     set: Vec<(String, String)>,
-    /// Profile [default: the instance's; for a new one, dev for `kelson dev` or no cluster, and
-    /// otherwise production]
+    /// Profile [default: the instance's; for a new one, dev for `kelson dev` or if no cluster is
+    /// configured, and otherwise production]
     #[arg(long, value_name = "PROFILE")]
     profile: Option<String>,
     /// Version of the package, not of its software [default: the newest]
@@ -97,7 +100,7 @@ struct Selection {
     version: Option<String>,
     #[command(flatten)]
     catalog: CatalogFlags,
-    /// Proceed even if the cluster lacks a prerequisite, capacity or quota
+    /// Proceed despite a lack of prerequisites, capacity or quota, or secrets that may not work
     #[arg(long)]
     anyway: bool,
 }
@@ -163,14 +166,16 @@ pub(super) async fn install(arguments: &Install, context: &Context) -> Result<Ex
     );
     let root = Some(session.checkout.root.as_path());
     let (catalog, package) = selection.catalog.locate(&arguments.package, root).await?;
-    let is_production = session.cluster.as_ref().is_ok_and(|it| it.dev.is_none());
-    let profile = if is_production { PRODUCTION } else { DEV };
+    let profile = match &selection.profile {
+        Some(profile) => profile.as_str(),
+        None => session.default_profile()?,
+    };
     let request = InstallRequest {
         package,
         version: selection.version.clone(),
         name: arguments.name.clone(),
         namespace: context.namespace()?,
-        profile: selection.profile.clone().unwrap_or(profile.to_owned()),
+        profile: profile.to_owned(),
         set: selection.set.clone(),
     };
     let change = kelson_package_manager::install(
@@ -267,6 +272,25 @@ impl<'a> Session<'a> {
         })
     }
 
+    /// The profile that suits the cluster. One that does not answer may be in production.
+    fn default_profile(&self) -> Result<&'static str> {
+        let common = &self.context.common;
+        match &self.cluster {
+            Ok(cluster) if cluster.dev.is_none() => Ok(PRODUCTION),
+            Err(why)
+                if is_cluster_configured(
+                    common.addr.as_deref(),
+                    common.credentials.as_deref(),
+                )? =>
+            {
+                let message = format!("cannot choose a profile without the cluster: {why}");
+                let hint = "retry when it answers, or pass --profile production or --profile dev";
+                bail!(Failure::new(Exit::CannotConnect, message).with_hint(hint))
+            }
+            Ok(_) | Err(_) => Ok(DEV),
+        }
+    }
+
     fn instance(&self, name: &str) -> Result<kelson_package_manager::Instance> {
         let instance = self.checkout.working.instance(name)?;
         let (own, named) = (
@@ -303,9 +327,11 @@ impl<'a> Session<'a> {
     async fn execute(&self, action: Action, mut change: Change, anyway: bool) -> Result<Exit> {
         let (flags, checkout) = (self.flags, &self.checkout);
         let progress = Progress::start("Checking the change");
-        let new_secrets = change.missing_secrets();
         self.generate_secrets(&mut change).await?;
-        let checked = self.check(action, &change, &new_secrets, anyway).await?;
+        for problem in std::mem::take(&mut change.outdated) {
+            change.notes.push(refuse_unless(anyway, problem)?);
+        }
+        let checked = self.check(action, &change, anyway).await?;
         drop(progress);
         let edits = change.differences(&checkout.working)?;
         let diff = change.overlay_diff(&checkout.working)?;
@@ -386,12 +412,20 @@ impl<'a> Session<'a> {
         let has_key = || {
             change
                 .clone()
-                .generate_secrets(repository, None, now)
+                .generate_secrets(repository, None, SecretValues::new(), now)
                 .is_ok()
         };
         // A dry run writes nothing, so any key serves.
         let keys = keys.or_else(|| (self.flags.dry_run && !has_key()).then(throwaway_key));
-        Ok(change.generate_secrets(repository, keys.as_ref(), now)?)
+        let mut values = SecretValues::new();
+        let inputs = change.secret_inputs(repository)?;
+        for (name, file) in inputs.into_iter().filter(|_| self.cluster.is_ok()) {
+            match decrypt_on_member(&name, &file, self.context).await {
+                Ok(value) => drop(values.insert(name, value)),
+                Err(error) => change.notes.push(format!("cannot read {name}: {error}")),
+            }
+        }
+        Ok(change.generate_secrets(repository, keys.as_ref(), values, now)?)
     }
 
     fn next_steps(

@@ -2,7 +2,6 @@
 
 use anyhow::{Result, bail};
 use kelson_model::object::ObjectKey;
-use kelson_model::secret::SecretName;
 use kelson_package_manager::{
     Change, Checks, Validated, check_names, displaced_workloads, unchecked_capacity,
 };
@@ -32,12 +31,20 @@ impl Checked {
     }
 }
 
+/// Refuses a change because of `problem`. With `--anyway`, returns it as a warning.
+pub(super) fn refuse_unless(anyway: bool, problem: String) -> Result<String> {
+    if !anyway {
+        let hint = "nothing was written; pass --anyway to proceed";
+        bail!(Failure::new(Exit::Refused, problem).with_hint(hint));
+    }
+    Ok(format!("warning: {problem}"))
+}
+
 impl Session<'_> {
     pub(super) async fn check(
         &self,
         action: Action,
         change: &Change,
-        new_secrets: &[SecretName],
         anyway: bool,
     ) -> Result<Checked> {
         let before = match self.flags.no_commit {
@@ -98,7 +105,20 @@ impl Session<'_> {
             planner: Some(planner),
             ..offline
         };
-        checked.add(checks.manifests(&draft.desired)?);
+        let validated = checks.manifests(&draft.desired)?;
+        let mut owners = Vec::new();
+        for namespace in validated.volume_namespaces() {
+            match cluster.volume_owners(namespace).await {
+                Some(found) => owners.extend(found),
+                None => checked.notes.push(format!(
+                    "skipped the check for kept volumes: cannot list those of {namespace}"
+                )),
+            }
+        }
+        if let Some(lockout) = validated.lockout(&owners) {
+            checked.notes.push(refuse_unless(anyway, lockout)?);
+        }
+        checked.add(validated);
         let source = draft.record.name.clone();
         let (report, texts) = plan::complete(planner, draft, &cluster.client, self.context).await?;
         check_names(&report, &checked.objects)?;
@@ -125,15 +145,6 @@ impl Session<'_> {
             if let Some(note) = unchecked_capacity(&report, &checked.objects) {
                 checked.skipped.extend(["capacity", "quota"]);
                 checked.notes.push(note);
-            }
-            if action == Action::Install
-                && !new_secrets.is_empty()
-                && let Some(owner) = cluster.owner_of_kept_volume(&checked.objects).await
-            {
-                checked.notes.push(format!(
-                    "warning: {owner} has volumes from an earlier install, whose data may reject the new secrets {}; restore the earlier ones from git, or delete the volumes",
-                    Vec::from_iter(new_secrets.iter().map(ToString::to_string)).join(", ")
-                ));
             }
             let displaced = displaced_workloads(&report, &checked.objects);
             checked.notes.extend(displaced);

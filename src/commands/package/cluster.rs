@@ -6,7 +6,7 @@ use std::path::Path;
 use anyhow::Result;
 use kelson_api_client::Client;
 use kelson_model::agent::AgentState;
-use kelson_model::object::ObjectKey;
+use kelson_model::object::{Namespace, ObjectKey};
 use kelson_model::secret::KeysReport;
 use kelson_model::view::{AgentView, List, VolumeView};
 use kelson_reconciler::source::{ManifestLocation, open_repository};
@@ -98,12 +98,12 @@ impl Cluster {
         self.client.get_as("/v1/secrets/keys", &[]).await.ok()
     }
 
-    /// One of these objects that already has a volume, if the volumes can be read.
-    pub(super) async fn owner_of_kept_volume(&self, objects: &[ObjectKey]) -> Option<ObjectKey> {
-        let query = [("namespace", objects.first()?.namespace.as_str())];
+    /// The objects of a namespace that have a volume; `None` if the volumes cannot be read.
+    pub(super) async fn volume_owners(&self, namespace: &Namespace) -> Option<Vec<ObjectKey>> {
+        let query = [("namespace", namespace.as_str())];
         let volumes: List<VolumeView> = self.client.get_as("/v1/volumes", &query).await.ok()?;
-        let mut owners = volumes.items.into_iter().filter(|it| it.role.is_current());
-        Some(owners.find(|it| objects.contains(&it.object))?.object)
+        let current = volumes.items.into_iter().filter(|it| it.role.is_current());
+        Some(current.map(|it| it.object).collect())
     }
 
     /// The attributes of each ready agent; `None` if the agents cannot be read.

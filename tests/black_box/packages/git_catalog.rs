@@ -40,21 +40,24 @@ fn a_git_catalog_and_its_signers_are_remembered_for_upgrades() {
     catalog.git(&["tag", "v1"]).unwrap();
     it.refused(
         &cli,
-        "install tiny --catalog file://@#v9",
+        "install tiny --profile dev --catalog file://@#v9",
         2,
         "no tag or branch v9",
     );
     it.refused(
         &cli,
-        &format!("install tiny --catalog file://@ --signer {other}.pub"),
+        &format!("install tiny --profile dev --catalog file://@ --signer {other}.pub"),
         5,
         "not among the signers",
     );
     it.ok(
         &cli,
-        &format!("install tiny --catalog file://@#main --signer {key}.pub"),
+        &format!("install tiny --profile dev --catalog file://@#main --signer {key}.pub"),
     );
-    it.ok(&cli, "install tiny --name pinned --catalog @#v1");
+    it.ok(
+        &cli,
+        "install tiny --profile dev --name pinned --catalog @#v1",
+    );
 
     catalog
         .commit_edit("tiny/package.yaml", "1.0.0", "1.1.0", "second")

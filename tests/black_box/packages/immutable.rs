@@ -10,7 +10,7 @@ fn an_edited_immutable_option_is_named_in_the_plan_and_held_until_confirmed() {
         .unwrap();
     it.ok(
         &it.offline(),
-        "install tiny --catalog @ --set text=first --set cpus=0.02",
+        "install tiny --profile dev --catalog @ --set text=first --set cpus=0.02",
     );
     let (dev, head) = (it.dev(&[]), it.repo.head().unwrap());
     dev.wait_until("it is applied", DEADLINE, |status| {

@@ -13,7 +13,8 @@ use kelson_model::object::Namespace;
 use kelson_model::repository::Commit;
 use kelson_package_manager::patch_of_new_files;
 use kelson_package_manager::{
-    Cause, Change, Checks, Error, Field, check_names, displaced_workloads, unchecked_capacity,
+    Cause, Change, Checks, Error, Field, SecretValues, check_names, displaced_workloads,
+    unchecked_capacity,
 };
 use kelson_reconciler::browse::revision_plan;
 use tokio::sync::{Mutex, MutexGuard};
@@ -100,7 +101,7 @@ async fn prepare(
     let (keys, target) = (call.secret_keys().await?, Arc::clone(target));
     call.compute(move || {
         change.check_deleted_secrets(target.working(), &target.committed)?;
-        change.generate_secrets(target.working(), Some(&keys), now)?;
+        change.generate_secrets(target.working(), Some(&keys), SecretValues::new(), now)?;
         Ok(Arc::new(change))
     })
     .await?
@@ -189,11 +190,16 @@ async fn check(
         let planned = (target.source.as_str(), &report);
         let overlay = change.files.get(&change.instance.overlay()).cloned();
         let mut notes = change.notes.clone();
+        let volumes = state.volumes.values().filter(|it| it.role.is_current());
+        let owners = Vec::from_iter(volumes.map(|it| it.object.clone()));
+        let mut problems = change.problems(planned, &validated.objects, Some(&agents));
+        problems.extend(validated.lockout(&owners));
+        problems.extend(change.outdated.iter().cloned());
         notes.extend(validated.note);
         notes.extend(unchecked_capacity(&report, &validated.objects));
         notes.extend(displaced_workloads(&report, &validated.objects));
         Ok(InstallReport {
-            problems: change.problems(planned, &validated.objects, Some(&agents)),
+            problems,
             notes,
             files: change.differences(&target.committed)?.into_keys().collect(),
             overlay: overlay

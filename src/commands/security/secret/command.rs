@@ -16,10 +16,12 @@ use kelson_model::secret::{
     ShowRequest, key_id,
 };
 use kelson_node_lifecycle::files;
+use kelson_package_manager::SecretValues;
 use kelson_trust::{AgeKey, Keyring, Plaintext, encrypt, on_members};
 use serde_json::json;
 use tokio::time::timeout;
 
+use super::derived::derived_from;
 use super::directory::{Recipients, SecretsDirectory};
 use super::input::{edit_value, read_value};
 use crate::context::Context;
@@ -93,7 +95,7 @@ enum SecretAction {
 }
 
 /// Selects the decryption key, and the recipients besides the cluster.
-#[derive(Debug, Args)]
+#[derive(Debug, Default, Args)]
 struct DecryptionFlags {
     /// Decrypt with this age private key [default: a member decrypts, for namespace admins]
     #[arg(long, value_name = "FILE")]
@@ -107,14 +109,16 @@ pub(crate) async fn run(arguments: &Secret, context: &Context) -> Result<Exit> {
     match &arguments.verb {
         SecretAction::Encrypt { name, on_members } => {
             let (directory, secret) = (SecretsDirectory::nearest()?, named(name, context)?);
-            let path = if *on_members {
-                write_marker(&directory, &secret)?
+            let paths = if *on_members {
+                refuse_encrypted_derived(&directory, &secret)?;
+                vec![write_marker(&directory, &secret)?]
             } else {
                 let recipients = recipients(&directory, &secret, context).await?;
                 refuse_dropped(&recipients, &secret, context).await?;
-                write_encrypted(&directory, &secret, &read_value(&secret)?, &recipients)?
+                let (value, opener) = (read_value(&secret)?, DecryptionFlags::default());
+                write_changed(&directory, (&secret, value), &recipients, &opener, context).await?
             };
-            let exit = print_written(&[path], context);
+            let exit = print_written(&paths, context);
             if *on_members {
                 eprint_line(&format!(
                     "each member needs the value, as secrets/{secret}.value in its data folder"
@@ -145,13 +149,13 @@ pub(crate) async fn run(arguments: &Secret, context: &Context) -> Result<Exit> {
             )?;
             let before = opener.decrypt(&secret, file, context).await?;
             let after = edit_value(&secret, &before)?;
-            let changed = (after != before)
-                .then(|| write_encrypted(&directory, &secret, &after, &recipients));
-            let changed = changed.transpose()?;
-            if changed.is_some() {
-                warn_of_duplicates(&directory, &secret);
+            if after == before {
+                return print_written(&[], context);
             }
-            print_written(changed.as_slice(), context)
+            let changed = write_changed(&directory, (&secret, after), &recipients, opener, context);
+            let paths = changed.await?;
+            warn_of_duplicates(&directory, &secret);
+            print_written(&paths, context)
         }
         SecretAction::Rotate {
             names,
@@ -257,6 +261,51 @@ async fn refuse_dropped(list: &Recipients, secret: &SecretName, context: &Contex
     check_recipients(list, secret, Some(&cluster), &all)
 }
 
+/// Writes a new value, and the secrets that packages derive from it. All are computed first.
+async fn write_changed(
+    directory: &SecretsDirectory,
+    (secret, value): (&SecretName, Plaintext),
+    recipients: &Recipients,
+    opener: &DecryptionFlags,
+    context: &Context,
+) -> Result<Vec<PathBuf>> {
+    let mut values = SecretValues::from([(secret.clone(), value)]);
+    let mut derived = SecretValues::new();
+    for it in derived_from(secret, directory)? {
+        if directory.storage_of(&it.name) == Some(SecretStorage::OnMembers) {
+            eprint_line(&format!(
+                "{} contains this value: change it on the members",
+                it.name
+            ));
+            continue;
+        }
+        for input in it.inputs().filter(|it| *it != secret) {
+            let cluster = opener.cluster_keys(context).await?;
+            check_recipients(recipients, input, cluster.as_ref(), &opener.allowed_keys()?)?;
+            let value = opener
+                .decrypt(input, directory.read(input)?.1, context)
+                .await?;
+            values.insert(input.clone(), value);
+        }
+        derived.insert(it.name.clone(), it.render(&values)?);
+    }
+    let all = values.get_key_value(secret).into_iter().chain(&derived);
+    all.map(|(name, value)| write_encrypted(directory, name, value, recipients))
+        .collect()
+}
+
+/// A value on the members cannot be read here, so no secret in git can be derived from it.
+fn refuse_encrypted_derived(directory: &SecretsDirectory, secret: &SecretName) -> Result<()> {
+    for it in derived_from(secret, directory)? {
+        if directory.storage_of(&it.name) == Some(SecretStorage::Encrypted) {
+            let message = format!("{} would keep the old value of {secret}", it.name);
+            let hint = format!("first store {} on the members too", it.name);
+            return Err(Failure::new(Exit::Refused, message).with_hint(hint).into());
+        }
+    }
+    Ok(())
+}
+
 fn write_encrypted(
     directory: &SecretsDirectory,
     secret: &SecretName,
@@ -314,28 +363,33 @@ impl DecryptionFlags {
         file: Vec<u8>,
         context: &Context,
     ) -> Result<Plaintext> {
-        let (key, file) = match &self.identity {
-            Some(path) => (read_key(path)?, file),
-            None => {
-                let key = AgeKey::generate();
-                let request = ShowRequest {
-                    principal: Principal::new(&user(), "cli"),
-                    secret: secret.clone(),
-                    file: String::from_utf8_lossy(&file).into_owned(),
-                    recipient: key.public(),
-                };
-                // Never send an unencrypted file.
-                kelson_trust::storage_of(&file)
-                    .map_err(|error| decryption_failure(secret, &error))?;
-                let client = context.client().await?;
-                let answer: ShowAnswer = client.post_as("/v1/secrets/show", &request).await?;
-                (key, answer.file.into_bytes())
-            }
+        let Some(path) = &self.identity else {
+            return decrypt_on_member(secret, &file, context).await;
         };
-        Ok(key
-            .open(secret, &file)
-            .map_err(|error| decryption_failure(secret, &error))?)
+        let value = read_key(path)?.open(secret, &file);
+        Ok(value.map_err(|error| decryption_failure(secret, &error))?)
     }
+}
+
+/// Has a member decrypt a secret's file, which needs the role `admin` in its namespace.
+pub(crate) async fn decrypt_on_member(
+    secret: &SecretName,
+    file: &[u8],
+    context: &Context,
+) -> Result<Plaintext> {
+    let key = AgeKey::generate();
+    let request = ShowRequest {
+        principal: Principal::new(&user(), "cli"),
+        secret: secret.clone(),
+        file: String::from_utf8_lossy(file).into_owned(),
+        recipient: key.public(),
+    };
+    // Never send an unencrypted file.
+    kelson_trust::storage_of(file).map_err(|error| decryption_failure(secret, &error))?;
+    let client = context.client().await?;
+    let answer: ShowAnswer = client.post_as("/v1/secrets/show", &request).await?;
+    let value = key.open(secret, answer.file.as_bytes());
+    Ok(value.map_err(|error| decryption_failure(secret, &error))?)
 }
 
 fn decryption_failure(secret: &SecretName, error: &kelson_trust::SecretError) -> Failure {

@@ -1,0 +1,113 @@
+//! Secrets that are composed of options and other secrets, such as a connection URL.
+
+use std::collections::BTreeMap;
+
+use kelson_model::secret::SecretName;
+use kelson_trust::Plaintext;
+
+use crate::error::{Cause, Error};
+use crate::format::{Generator, SecretSpec};
+use crate::instance::Instance;
+use crate::options::fill;
+
+const CERTIFICATE_BEGIN: &str = "-----BEGIN CERTIFICATE-----";
+const CERTIFICATE_END: &str = "-----END CERTIFICATE-----";
+
+/// Decrypted secrets.
+pub type SecretValues = BTreeMap<SecretName, Plaintext>;
+
+/// A secret with `generate: template`, of one instance.
+#[derive(Debug, Clone)]
+pub struct DerivedSecret {
+    /// Its name.
+    pub name: SecretName,
+    /// Its template, in which only `$(secrets.KEY)` is left.
+    template: String,
+    /// By key.
+    inputs: BTreeMap<String, (SecretName, Generator)>,
+}
+
+impl DerivedSecret {
+    /// `None` unless the secret has a template.
+    pub(crate) fn new(
+        instance: &Instance,
+        key: &str,
+        spec: &SecretSpec,
+    ) -> Result<Option<Self>, Error> {
+        let Some(template) = &spec.template else {
+            return Ok(None);
+        };
+        let zone = Vec::from_iter(instance.namespace.as_str().rsplit('/')).join(".");
+        let input = |key: &str| {
+            let generator = instance.package.spec.secrets.get(key)?.generate;
+            Some((key.to_owned(), (instance.secret(key), generator)))
+        };
+        Ok(Some(Self {
+            name: instance.secret(key),
+            template: fill(&template.replace("$(zone)", &zone), &instance.values()?),
+            inputs: spec.inputs().filter_map(input).collect(),
+        }))
+    }
+
+    /// The secrets that it contains.
+    pub fn inputs(&self) -> impl Iterator<Item = &SecretName> {
+        self.inputs.values().map(|it| &it.0)
+    }
+
+    /// Computes its value. A password is percent-encoded inside a URL, and a CA expands to its
+    /// certificate.
+    ///
+    /// # Errors
+    /// An input is missing from `values`, is not text, or is a CA without a certificate.
+    pub fn render(&self, values: &SecretValues) -> Result<Plaintext, Error> {
+        let failed = |why: String| {
+            let message = format!("cannot derive the secret {}: {why}", self.name);
+            Error::new(Cause::Request, message, "")
+        };
+        let mut parts = self.template.split("$(secrets.");
+        let mut text = parts.next().unwrap_or_default().to_owned();
+        for part in parts {
+            let (key, rest) = part.split_once(')').unwrap_or((part, ""));
+            let input = self.inputs.get(key);
+            let (name, generator) = input.ok_or_else(|| failed(format!("no secret \"{key}\"")))?;
+            let value = values.get(name).and_then(Plaintext::as_text);
+            let value = value.ok_or_else(|| failed(format!("{name} is not text")))?;
+            let word = text.rsplit(char::is_whitespace).next();
+            if *generator == Generator::CertificateAuthority {
+                let missing = || failed(format!("{name} has no certificate in PEM"));
+                text.push_str(certificate_in(value).ok_or_else(missing)?);
+            } else if word.is_some_and(|it| it.contains("://")) {
+                text.extend(value.bytes().map(percent_encoded));
+            } else {
+                text.push_str(value);
+            }
+            text.push_str(rest);
+        }
+        Plaintext::new(text.into_bytes()).map_err(|error| failed(error.to_string()))
+    }
+}
+
+/// The first certificate, without a key that precedes or follows it.
+fn certificate_in(pem: &str) -> Option<&str> {
+    let from = pem.get(pem.find(CERTIFICATE_BEGIN)?..)?;
+    from.get(..from.find(CERTIFICATE_END)? + CERTIFICATE_END.len())
+}
+
+fn percent_encoded(byte: u8) -> String {
+    match byte.is_ascii_alphanumeric() || b"-._~".contains(&byte) {
+        true => char::from(byte).to_string(),
+        false => format!("%{byte:02X}"),
+    }
+}
+
+impl Instance {
+    /// Its secrets with a template.
+    ///
+    /// # Errors
+    /// Its profile is missing or invalid.
+    pub fn derived_secrets(&self) -> Result<Vec<DerivedSecret>, Error> {
+        let all = self.package.spec.secrets.iter();
+        all.filter_map(|(key, spec)| DerivedSecret::new(self, key, spec).transpose())
+            .collect()
+    }
+}
