@@ -51,7 +51,8 @@ class Cluster:
         (self.repo / "kelson/wordcount.yaml").unlink()
         output("git", "init", "-b", "main", cwd=self.repo)
         self.commit()
-        self.kernel = self.start("kernel", "kernel", "--listen", "127.0.0.1:0", "--repo", self.repo)
+        flags = ["--dev", "--listen", "127.0.0.1:0", "--repo", self.repo]
+        self.kernel = self.start("kernel", "kernel", *flags)
         self.address = json.loads(self.kernel.stdout.readline())["address"]
         self.agents = {}
 

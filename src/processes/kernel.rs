@@ -41,7 +41,7 @@ use super::kernel_options::Run;
 use super::listener;
 use super::log;
 use super::member_endpoint::EndpointFlags;
-use super::member_identity::{resolve_identity, update_endpoint};
+use super::member_identity::{RAFT_DIRECTORY, resolve_identity, update_endpoint};
 use super::recover::{self, Recover};
 use super::saved_flags;
 use super::shutdown::ShutdownSignals;
@@ -154,7 +154,9 @@ async fn run_member(
     let mut signals = ShutdownSignals::watch(arguments.supervised)?;
     let settings = arguments.settings()?;
     let timers = settings.timers()?;
-    if arguments.require_tls && join_options.is_none() {
+    let has_log = arguments.data_dir.join(RAFT_DIRECTORY).is_dir();
+    let may_be_plain = arguments.dev || has_log && !arguments.require_tls;
+    if !may_be_plain && join_options.is_none() {
         listener::ensure_initialized(&arguments.data_dir)?;
     }
     files::create_private_dir(&arguments.data_dir)?;
@@ -173,8 +175,7 @@ async fn run_member(
     if !is_secure && !arguments.supervised {
         tracing::warn!(
             "this data directory was not created by `kelson kernel init` or `join`: serving on \
-             loopback without TLS or authentication, so every local user has full access; \
-             --require-tls makes this an error"
+             loopback without TLS or authentication, so every local user has full access"
         );
     }
     let ceiling = settings.framework_limits.clone().unwrap_or_default();

@@ -31,10 +31,12 @@ pub(super) struct Run {
         value_name = "FOLDER"
     )]
     pub(super) data_dir: PathBuf,
-    /// Exit if the data directory was not created by `init` or `join`, instead of starting a
-    /// development kernel without TLS
+    /// Also refuse the data directory of an existing development kernel, which has no TLS
     #[arg(long)]
     pub(super) require_tls: bool,
+    /// Create a development kernel if the data directory is not initialized
+    #[arg(long, hide = true, conflicts_with = "require_tls")]
+    pub(super) dev: bool,
     #[command(flatten)]
     settings: Settings,
     /// Remembered flag to return to its default, such as webhooks

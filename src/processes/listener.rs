@@ -54,7 +54,7 @@ pub(super) fn ensure_initialized(data_dir: &Path) -> Result<(), Failure> {
         let message = format!("no member certificate at {}: {error}", identity.display());
         Failure::usage(message).with_hint(
             "check --data-dir and that its disk is mounted; for a new member, run `kelson kernel \
-             init` or `join`",
+             init` or `join`; for development, run `kelson dev`",
         )
     })
 }

@@ -493,7 +493,7 @@ impl TemporaryKernel {
             .tempdir()
             .context("no temporary folder")?;
         let binary = std::env::current_exe().context("cannot find the path of this binary")?;
-        let mut arguments = vec!["kernel".into(), "--supervised".into()];
+        let mut arguments = vec!["kernel".into(), "--dev".into(), "--supervised".into()];
         let data = directory.path().join("kernel");
         flag(&mut arguments, "--data-dir", data);
         flag(&mut arguments, "--repo", source.path());

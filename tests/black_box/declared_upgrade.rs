@@ -75,7 +75,7 @@ fn a_program_on_trial_that_is_not_taken_or_ends_with_an_error_becomes_the_one_be
     std::fs::write(trust.join("signer"), format!("ed25519:{digest}")).unwrap();
     let cli = Cli::new(&kelson, None, desk.path());
     let lonely = ["agent", "--data-dir", "data", "--kernel", "127.0.0.1:1"];
-    let wrong = ["kernel", "--data-dir", "data", "--listen", "nowhere"];
+    let wrong = ["kernel", "--dev", "--data-dir=data", "--listen", "nowhere"];
     for (args, patience, why) in [
         (lonely, "1s", "did not confirm it"),
         (wrong, "1h", "nowhere"),

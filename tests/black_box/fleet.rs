@@ -49,7 +49,7 @@ impl Machines {
         let data = folder.path().join("kernel");
         kelson_testkit::compiled::share(&data).unwrap();
         let path = repo.path().to_str().unwrap();
-        let words = ["kernel", "--listen", "127.0.0.1:0", "--repo", path];
+        let words = ["kernel", "--dev", "--listen", "127.0.0.1:0", "--repo", path];
         let more = ["--branch", "main", "--data-dir", data.to_str().unwrap()];
         let mut kernel = quiet(&mut here.command(&[&words[..], &more].concat()))
             .stdout(Stdio::piped())

@@ -120,16 +120,20 @@ fn a_dropped_notification_is_counted() {
 }
 
 #[test]
-fn require_tls_rejects_an_uninitialized_directory_without_creating_it() {
+fn an_uninitialized_directory_is_rejected_and_not_created() {
     let home = tempfile::tempdir().unwrap();
     let cli = Cli::new(programs::kelson().unwrap(), None, home.path());
-    let stderr = run(
-        &cli,
-        "kernel --require-tls --data-dir typo --listen 127.0.0.1:0",
-        2,
-    );
+    let stderr = run(&cli, "kernel --data-dir typo --listen 127.0.0.1:0", 2);
     assert!(stderr.contains("disk is mounted"), "{stderr}");
     assert!(!home.path().join("typo").exists());
+    run(&cli, "kernel --data-dir . --listen 127.0.0.1:0", 2);
+    assert!(!home.path().join("raft").exists());
+
+    // A development directory passes this check, and fails at the next.
+    fs::create_dir_all(home.path().join("dev/raft")).unwrap();
+    let line = "kernel --data-dir dev --listen nowhere";
+    assert!(run(&cli, line, 2).contains("nowhere"));
+    assert!(run(&cli, &format!("{line} --require-tls"), 2).contains("disk is mounted"));
 }
 
 #[test]
@@ -150,6 +154,6 @@ fn a_binary_warns_that_the_one_installed_through_git_replaces_it() {
         &json!({"installed": digest}).to_string(),
     );
     write("trust/signer", &cli.ok(&["cluster", "key", "key"]).unwrap());
-    let stderr = run(&cli, "kernel --require-tls --data-dir .", 42);
+    let stderr = run(&cli, "kernel --data-dir .", 42);
     assert!(stderr.contains("change the Cluster manifest"), "{stderr}");
 }

@@ -23,7 +23,7 @@ retry() {
 }
 
 start_member() {
-    kelson kernel --data-dir kernel --repo repo --require-tls >>member.log 2>&1 &
+    kelson kernel --data-dir kernel --repo repo >>member.log 2>&1 &
     member=$!
     retry kelson members
 }

@@ -113,6 +113,7 @@ impl Loopback {
         fs::set_permissions(&seal, Permissions::from_mode(0o600))?;
         let arguments = [
             "kernel",
+            "--dev",
             "--listen",
             "127.0.0.1:0",
             "--repo",

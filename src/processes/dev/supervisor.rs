@@ -321,7 +321,8 @@ impl DevCluster {
         let logs = data.join("logs");
         std::fs::create_dir_all(&logs)
             .with_context(|| format!("cannot create {}", logs.display()))?;
-        let mut kernel: Vec<OsString> = vec!["kernel".into(), "--supervised".into()];
+        let mut kernel: Vec<OsString> =
+            vec!["kernel".into(), "--dev".into(), "--supervised".into()];
         flag(&mut kernel, "--data-dir", data.join("kernel"));
         flag(&mut kernel, "--repo", source.path());
         flag(&mut kernel, "--branch", source.branch());

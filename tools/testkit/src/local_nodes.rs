@@ -70,7 +70,7 @@ impl LocalNodes {
             "kernel",
             &[],
             &[
-                "kernel", "--listen", &address, "--branch", "main", "--repo", &repo,
+                "kernel", "--dev", "--listen", &address, "--branch", "main", "--repo", &repo,
             ],
             ports,
         )?;

@@ -50,7 +50,7 @@ impl Lab {
     async fn start_member(&mut self, cluster: &mut TestCluster) -> Result<()> {
         let (host, repository) = (&mut self.member, cluster.path("repo"));
         host.install(&cluster.path("bin/kelson"))?;
-        let service = ["kernel", "--require-tls", "--repo"].map(String::from);
+        let service = ["kernel", "--repo"].map(String::from);
         host.service = [&service[..], &[repository.display().to_string()]].concat();
         // Shares the compiled schedulers with other tests.
         let home = std::env::home_dir().map(|it| it.join(".cache"));
