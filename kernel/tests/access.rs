@@ -453,6 +453,43 @@ async fn the_token_of_an_operator_stores_a_content_and_that_of_a_reader_does_not
 }
 
 #[tokio::test]
+async fn a_provider_whose_keys_members_would_not_fetch_is_rejected() {
+    let folder = tempfile::tempdir().unwrap();
+    let stage = Stage::start(folder.path()).await;
+    for (issuer, keys, wanted) in [
+        ("http://id.invalid", None, 400),
+        ("http://127.0.0.1.invalid", None, 400),
+        ("https://id.invalid", Some("http://id.invalid/keys"), 400),
+        ("http://[::1]:1", None, 200),
+        ("http://id.invalid", Some("https://127.0.0.1:1/keys"), 200),
+    ] {
+        let provider = json!({"issuer": issuer, "audience": "kelson", "nameClaim": "sub",
+            "groupsClaim": "groups", "keys": keys});
+        let principal = json!({"actor": "admin", "via": "cli"});
+        let asked = json!({"principal": principal, "change": {"provider": provider}});
+        let (status, answer) = stage
+            .post(Some((Role::Admin, "admin")), "/v1/access", asked)
+            .await;
+        assert_eq!(status, wanted, "{issuer}: {answer}");
+    }
+}
+
+#[tokio::test]
+async fn a_post_cannot_choose_its_consistency() {
+    let folder = tempfile::tempdir().unwrap();
+    let stage = Stage::start(folder.path()).await;
+    for query in ["stale=true", "lease=true", "namespace=shop&min_index=1"] {
+        let (path, body) = (
+            format!("/v1/plan/loss?{query}"),
+            json!({"lose": ["zone=b"]}),
+        );
+        let (status, answer) = stage.post(Some((Role::Admin, "admin")), &path, body).await;
+        assert_eq!(status, 400, "{answer}");
+        assert!(answer.to_string().contains("only for GET"), "{answer}");
+    }
+}
+
+#[tokio::test]
 async fn a_role_that_was_granted_counts_at_once_and_until_it_is_revoked() {
     let folder = tempfile::tempdir().unwrap();
     let stage = Stage::start(folder.path()).await;

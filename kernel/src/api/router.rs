@@ -1,10 +1,10 @@
 //! Builds the HTTP router from the table in `routes.rs`.
 
-use axum::extract::{DefaultBodyLimit, State};
+use axum::extract::{DefaultBodyLimit, Request, State};
 use axum::handler::Handler;
 use axum::http::HeaderValue;
-use axum::middleware::{from_fn, from_fn_with_state, map_response_with_state};
-use axum::response::Response;
+use axum::middleware::{Next, from_fn, from_fn_with_state, map_response_with_state};
+use axum::response::{IntoResponse as _, Response};
 use axum::routing::{MethodRouter, get, post};
 use axum::{Extension, Router};
 
@@ -13,6 +13,7 @@ use crate::api::auth::read_audit::ReadAudit;
 use crate::api::forward::to_leader;
 use crate::api::handlers::frameworks::TenantQueries;
 use crate::api::handlers::task_access::AuditedForwards;
+use crate::api::http::HttpError;
 use crate::api::lists::statuses::StatusCache;
 use crate::api::openapi::operation::{Method, Operation};
 use crate::api::routes::routes;
@@ -75,9 +76,29 @@ pub(super) fn router(kernel: Kernel) -> Router {
         .layer(Extension(StatusCache::default()))
         .layer(Extension(TenantQueries::default()))
         .layer(DefaultBodyLimit::max(MAX_BODY))
+        .layer(from_fn(reject_consistency_on_post))
         .layer(from_fn(reject_cross_origin))
         .layer(map_response_with_state(kernel.clone(), advertise_members))
         .with_state(kernel)
+}
+
+/// Only a `GET` can choose its consistency, so another request must not appear to.
+async fn reject_consistency_on_post(request: Request, next: Next) -> Response {
+    let query = request
+        .uri()
+        .query()
+        .filter(|_| !request.method().is_safe());
+    let mut names = query
+        .unwrap_or_default()
+        .split('&')
+        .filter_map(|it| it.split('=').next());
+    let message = names
+        .find(|it| ["stale", "lease", "min_index"].contains(it))
+        .map(|name| format!("the parameter `{name}` is only for GET; remove it"));
+    match message {
+        Some(message) => HttpError::bad_request(message).into_response(),
+        None => next.run(request).await,
+    }
 }
 
 /// Lists the members' addresses, so that clients follow membership changes. A forwarded response

@@ -81,6 +81,17 @@ pub struct Fetcher {
 }
 
 impl Fetcher {
+    /// Checks that a request to this URL would be sent.
+    ///
+    /// # Errors
+    /// It is invalid, or uses plain HTTP with any host but a loopback IP address.
+    pub fn check_url(url: &str) -> Result<(), OutboundError> {
+        let uri = url
+            .parse()
+            .map_err(|_| OutboundError::Invalid("invalid URL"))?;
+        ensure_secure(&uri)
+    }
+
     /// Uses the host's CAs (or `SSL_CERT_FILE`) and proxy variables. Reads files.
     ///
     /// # Errors
@@ -190,12 +201,7 @@ impl Fetcher {
 
     /// Connects for one request, through a proxy if one applies.
     pub(crate) async fn open(&self, uri: &Uri) -> Result<HttpClient, OutboundError> {
-        uri.host().ok_or(OutboundError::Invalid("it has no host"))?;
-        match uri.scheme_str() {
-            Some("https") => {}
-            Some("http") if is_loopback(host_of(uri)) => {}
-            _ => return Err(OutboundError::Invalid(HTTPS_ONLY)),
-        }
+        ensure_secure(uri)?;
         let stream = match self.proxy.select(uri)? {
             None => self.dial(uri).await,
             Some(proxy) => {
@@ -223,6 +229,15 @@ impl Fetcher {
         let name = ServerName::try_from(host_of(uri).to_owned()).map_err(io::Error::other)?;
         let connector = TlsConnector::from(Arc::clone(&self.tls));
         Ok(Box::new(connector.connect(name, stream).await?))
+    }
+}
+
+fn ensure_secure(uri: &Uri) -> Result<(), OutboundError> {
+    uri.host().ok_or(OutboundError::Invalid("it has no host"))?;
+    match uri.scheme_str() {
+        Some("https") => Ok(()),
+        Some("http") if is_loopback(host_of(uri)) => Ok(()),
+        _ => Err(OutboundError::Invalid(HTTPS_ONLY)),
     }
 }
 

@@ -96,6 +96,17 @@ fn provider_from_view(view: ProviderView) -> Result<Provider, HttpError> {
             ));
         }
     };
+    let fetched = match &keys {
+        KeySource::Discovered => Some(&view.issuer),
+        KeySource::Url(url) => Some(url),
+        KeySource::Inline(_) => None,
+    };
+    if let Some(Err(error)) = fetched.map(|it| kelson_trust::Fetcher::check_url(it)) {
+        return Err(HttpError::bad_request(format!(
+            "members could not fetch the provider's keys: {error}; use an https:// URL, or http:// \
+             with a loopback IP address"
+        )));
+    }
     Ok(Provider {
         issuer: view.issuer,
         audience: view.audience,
