@@ -63,6 +63,9 @@ impl Agent {
         let ((link, links), mut proxy) = (watch::channel(None), JoinSet::new());
         let conditions = Conditions::default();
         proxy.spawn(conditions.clone().report(links.clone()));
+        if let Ok(address) = prepared.description.address.parse() {
+            proxy.spawn(crate::address_monitor::monitor(address, conditions.clone()));
+        }
         proxy.spawn(Arc::clone(&prepared.launcher.cluster).run(links.clone()));
         if let Some(settings) = network {
             let (launcher, address) = (&prepared.launcher, &prepared.description.address);

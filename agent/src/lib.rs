@@ -26,6 +26,7 @@
 //! the crate `kelson-shim` (what supervises a task), `recovery.rs` (adoption after a restart) and
 //! `isolation/mod.rs` (cgroups). The entry points are [`Agent`] and [`run_agent`].
 
+mod address_monitor;
 mod agent;
 mod backup;
 mod blob_cache;

@@ -6,7 +6,7 @@ use anyhow::{Context as _, Result};
 use clap::{Args, Subcommand};
 use kelson_agent::{AgentConfig, AgentError, ShutdownMode, run_agent};
 use kelson_api_client::parse_addresses;
-use kelson_model::cluster::{BINARY_DIGEST_ATTRIBUTE, ReplacementOrder};
+use kelson_model::cluster::{BINARY_DIGEST_ATTRIBUTE, NEWER_BINARY_ATTRIBUTE, ReplacementOrder};
 use kelson_model::id::Index;
 use kelson_node_lifecycle::renewal::{CertificateIssuer, CertificateRenewal};
 use kelson_node_lifecycle::upgrade::{RunningBinary, UpgradeTrigger, Upgrader};
@@ -252,6 +252,10 @@ async fn serve(running: &RunningBinary, arguments: Run) -> Result<Option<Replace
     config
         .attributes
         .extend(own.map(|own| (BINARY_DIGEST_ATTRIBUTE.to_owned(), own)));
+    let newer = replacing.as_ref().and_then(|it| it.newer.clone());
+    config
+        .attributes
+        .extend(newer.map(|it| (NEWER_BINARY_ATTRIBUTE.to_owned(), it.version)));
     config.version = kelson_kernel::version().to_owned();
     config.ca_updates = authorities;
     let on_signal = if arguments.stop_tasks && !arguments.keep_tasks {

@@ -4,6 +4,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use kelson_model::code::Code;
+use kelson_model::id::Digest;
 use kelson_testkit::processes::is_alive;
 use kelson_testkit::{Cli, Look, Members, TestRepo, programs, wait_for};
 use serde_json::json;
@@ -108,6 +109,81 @@ fn a_program_that_hangs_on_trial_is_killed_and_one_whose_trial_is_over_is_not() 
         parent.arg(programs::kelson().unwrap()).arg(desk.path());
         assert_eq!(parent.status().unwrap().code(), code);
     }
+}
+
+#[test]
+fn a_newer_binary_on_the_host_runs_unless_a_cluster_names_another() {
+    let desk = tempfile::tempdir().unwrap();
+    let old = stripped(&programs::kelson().unwrap(), desk.path().join("old"));
+    let new = stripped(&old, desk.path().join("new"));
+    programs::restamp(&new, "1000.0.0").unwrap();
+    let offline = Cli::new(&old, None, desk.path());
+    let signer = offline.ok(&["cluster", "key", "key"]).unwrap();
+    let repo = TestRepo::init().unwrap();
+    repo.commit_file("kelson/README.md", "", "first").unwrap();
+    let mut members = Members::pinning(&old, signer.trim(), repo.path(), 1).unwrap();
+    let (agent, cli) = (members.join_agent(&[]).unwrap(), members.cli());
+    let version = env!("CARGO_PKG_VERSION");
+    offline
+        .ok(&["cluster", "sign", "old", version, "--key", "key"])
+        .unwrap();
+    let program = cli
+        .ok(&["cluster", "upload", old.to_str().unwrap()])
+        .unwrap();
+    let manifest = format!(
+        "apiVersion: kelson/v1\nkind: Cluster\nmetadata: {{name: main}}\nspec:\n  minHealthyTime: 1s\n  soak: 1s\n  kernel: {program}"
+    );
+    let revision = repo.commit_file(&file("main"), manifest, "main").unwrap();
+    let agents = || cli.ok(&["agents", "-o", "json"]).unwrap_or_default();
+    until("the agent attaches", || agents().contains("program.digest"));
+    cli.ok(&[
+        "wait",
+        "Cluster/main",
+        "--for",
+        "healthy",
+        "--revision",
+        &revision,
+    ])
+    .unwrap();
+
+    let digest = Digest::of(&std::fs::read(&old).unwrap());
+    for data in [members.data_dir(0), members.agent_dir(agent)] {
+        let folder = data.unwrap().join("programs");
+        std::fs::create_dir_all(folder.join(digest.hex())).unwrap();
+        std::fs::copy(&old, folder.join(digest.hex()).join("kelson")).unwrap();
+        let record = json!({"installed": digest}).to_string();
+        std::fs::write(folder.join("programs.json"), record).unwrap();
+    }
+    members.install(&new);
+    members.kill_agent(agent).unwrap();
+    members.run_agent(agent).unwrap();
+    let status = || cli.run(&["status"]).unwrap().stdout;
+    until("the status shows it", || {
+        status().contains("its host has Kelson 1000.0.0")
+    });
+    assert_ne!(file_of(members.agent_pid(agent)), new);
+
+    repo.git(&["rm", "-q", &file("main")]).unwrap();
+    let revision = repo.commit("no Cluster").unwrap();
+    until("the Cluster is deleted", || {
+        // The prune may be held.
+        cli.run(&["confirm", &revision]).unwrap();
+        cli.run(&["get", "Cluster/main"]).unwrap().code == Some(5)
+    });
+    members.kill(0).unwrap();
+    members.run(0).unwrap();
+    members.kill_agent(agent).unwrap();
+    members.run_agent(agent).unwrap();
+    until("the agent runs the new one", || {
+        let agents = agents();
+        agents.contains("1000.0.0") && !agents.contains("program.newer")
+    });
+    until("the member does", || {
+        cli.run(&["members", "-o", "json"])
+            .unwrap()
+            .stdout
+            .contains("1000.0.0")
+    });
 }
 
 /// What is newer about the binary that a cluster upgrades to.

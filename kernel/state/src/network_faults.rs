@@ -29,9 +29,14 @@ pub fn diagnose(state: &State) -> BTreeMap<AgentId, NetworkFault> {
     let nodes = ready().filter_map(|it| Some((ip_of(it).filter(|ip| !ip.is_loopback())?, &**it)));
     let nodes: Vec<(IpAddr, &Agent)> = nodes.collect();
     let votes = Votes::count(&nodes);
-    let faults = nodes
-        .iter()
-        .filter_map(|(ip, it)| Some((it.id, votes.fault_of(*ip, it)?)));
+    let faults = nodes.iter().filter_map(|(ip, it)| {
+        let mut fault = votes.fault_of(*ip, it)?;
+        // A lost address explains the failed probes, so no firewall is to blame.
+        if let Some(lost) = it.condition(ConditionKind::AddressLost) {
+            fault.condition.remedy.clone_from(&lost.remedy);
+        }
+        Some((it.id, fault))
+    });
     faults.collect()
 }
 

@@ -77,7 +77,10 @@ pub fn status_report(state: &State, namespace: Option<&Namespace>, now: WallTime
         members: Vec::new(),
         losses: loss_report(state),
         network_problems: network_problems(state).take(10).collect(),
-        node_conditions: node_conditions(state).take(10).collect(),
+        node_conditions: node_conditions(state)
+            .chain(node_conditions::derived_conditions(state))
+            .take(10)
+            .collect(),
     }
 }
 

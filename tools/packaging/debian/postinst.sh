@@ -9,7 +9,7 @@ systemd-tmpfiles --create kelson.conf
 for role in kernel agent; do
     data=/var/lib/kelson/$role
     if [ -f "$data/trust/signer" ] && grep -qs '"installed":"' "$data/programs/programs.json"; then
-        echo "kelson: warning: the $role keeps running the binary installed through git," \
+        echo "kelson: warning: while a Cluster names a binary, the $role keeps running it," \
             "not this package's; to upgrade it, change the Cluster manifest" >&2
     fi
 done

@@ -16,6 +16,8 @@ use crate::time::{ClusterTime, WallTime};
 pub const CLUSTER: &str = "Cluster";
 /// The attribute with an agent's binary digest, advertised if it has a pinned signer.
 pub const BINARY_DIGEST_ATTRIBUTE: &str = "program.digest";
+/// The attribute with the version of a newer binary on an agent's host, which does not run.
+pub const NEWER_BINARY_ATTRIBUTE: &str = "program.newer";
 
 /// The specification of a Cluster.
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
@@ -145,6 +147,9 @@ pub struct ReplacementAnswer {
     pub runs: Option<Digest>,
     /// Its upgrade order, if any.
     pub order: Option<ReplacementOrder>,
+    /// Whether no Cluster names a binary, so that the node may run the newest that it has.
+    #[serde(default)]
+    pub is_unmanaged: bool,
 }
 
 /// Orders a node to run another binary.

@@ -30,6 +30,13 @@ pub enum ConditionKind {
     AddressesExhausted,
     /// The cluster requires encryption, which it cannot provide.
     EncryptionUnavailable,
+    /// None of its interfaces has the address that its tasks advertise.
+    AddressLost,
+    /// Another agent that is not gone has its name. Only the status report has this one.
+    DuplicateName,
+    /// The binary installed through git runs in place of a newer one. Only the status report has
+    /// this one.
+    NewerBinaryUnused,
 }
 
 impl ConditionKind {
@@ -43,7 +50,10 @@ impl ConditionKind {
             Self::ContainerNetworkBlocked
             | Self::NetworkUnreachable
             | Self::TunnelUnavailable
-            | Self::AddressesExhausted => false,
+            | Self::AddressesExhausted
+            | Self::AddressLost
+            | Self::DuplicateName
+            | Self::NewerBinaryUnused => false,
         }
     }
 
@@ -51,8 +61,17 @@ impl ConditionKind {
     pub fn is_agent_reported(self) -> bool {
         !matches!(
             self,
-            Self::NetworkUnreachable | Self::AddressesExhausted | Self::EncryptionUnavailable
+            Self::NetworkUnreachable
+                | Self::AddressesExhausted
+                | Self::EncryptionUnavailable
+                | Self::DuplicateName
+                | Self::NewerBinaryUnused
         )
+    }
+
+    /// The first cluster version that stores it.
+    pub fn since(self) -> u32 {
+        if self < Self::AddressLost { 4 } else { 5 }
     }
 }
 

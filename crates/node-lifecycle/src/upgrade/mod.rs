@@ -12,11 +12,13 @@
 //! *Assumes:* a service manager restarts a process that has exited.
 
 mod process;
+mod started_binary;
 mod store;
 mod upgrader;
 mod watchdog;
 
 pub use process::RunningBinary;
+pub use started_binary::StartedBinary;
 pub use store::digest_of;
 pub use upgrader::{BinaryInfo, UpgradeTrigger, Upgrader};
 pub use watchdog::{WATCH_TRIAL, watch_trial};

@@ -16,6 +16,7 @@ use kelson_trust::TrustDirectory;
 use rustix::process::{Pid, WaitOptions, waitpid};
 use tracing::{info, warn};
 
+use super::started_binary::{self, StartedBinary};
 use super::store::{BinaryStore, Trial, UpgradeRecord};
 use super::watchdog;
 
@@ -77,7 +78,10 @@ impl RunningBinary {
                                 "the binary installed through git runs in place of this one; to \
                                  upgrade, change the Cluster manifest"
                             );
-                            exec(&store.file(&installed)).to_string()
+                            let version = kelson_kernel::version();
+                            let own = format!("{version} {}", running.path.display());
+                            let variables = [(started_binary::VARIABLE, own)];
+                            exec_with(&store.file(&installed), &variables).to_string()
                         }
                         false => "its file is gone or damaged".to_owned(),
                     };
@@ -121,6 +125,15 @@ impl RunningBinary {
         } else {
             Path::new(CURRENT_EXE)
         })
+    }
+
+    /// Forgets the installed binary, and executes the one that was started. Returns only on failure.
+    pub(super) fn return_to(&self, started: &StartedBinary) -> Result<()> {
+        let record = self.store.read();
+        self.store.clear()?;
+        let error = exec(&started.path);
+        self.store.write(&record)?;
+        Err(error)
     }
 
     /// The timestamp of the order that put this binary on trial, if any.
@@ -214,9 +227,16 @@ pub(super) fn is_current_exe(file: &Path) -> bool {
 
 /// Replaces the process image, keeping its PID, arguments and children. Returns only on failure.
 fn exec(program: &Path) -> anyhow::Error {
+    exec_with(program, &[])
+}
+
+fn exec_with(program: &Path, variables: &[(&str, String)]) -> anyhow::Error {
     info!(program = %program.display(), "restarting with this binary");
     let arguments = std::env::args_os().skip(1);
-    let error = Command::new(program).args(arguments).exec();
+    let error = Command::new(program)
+        .args(arguments)
+        .envs(variables.iter().cloned())
+        .exec();
     anyhow::anyhow!("cannot start {}: {error}", program.display())
 }
 

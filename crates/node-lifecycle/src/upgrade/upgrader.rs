@@ -25,6 +25,7 @@ use tokio::task::spawn_blocking;
 use tokio::time::{sleep, timeout};
 
 use super::process::{CURRENT_EXE, RunningBinary};
+use super::started_binary::StartedBinary;
 use super::store::digest_of;
 use crate::renewal::node_client;
 
@@ -106,6 +107,8 @@ pub struct Upgrader {
     kernel: Dialer,
     /// The digest of the running binary.
     pub current_digest: Digest,
+    /// A newer binary that started this one, until the cluster has said whether it may run.
+    pub newer: Option<StartedBinary>,
     /// The order whose binary is ready.
     prepared: Option<ReplacementOrder>,
 }
@@ -127,6 +130,7 @@ impl Upgrader {
             signer,
             kernel: kernel.clone(),
             current_digest: own,
+            newer: StartedBinary::if_newer(),
             prepared: None,
         }))
     }
@@ -142,7 +146,7 @@ impl Upgrader {
         };
         let mut is_known = matches!(trigger, UpgradeTrigger::Agent(_));
         loop {
-            if is_known && this.running.on_trial().is_none() {
+            if is_known && this.running.on_trial().is_none() && this.newer.is_none() {
                 is_known = trigger.wait().await;
             }
             match this.step(&mut is_known).await {
@@ -165,7 +169,23 @@ impl Upgrader {
             let response = client.post_as::<ReplacementAnswer>(REPLACEMENT, &progress);
             response.await.map(drop)
         };
-        let ReplacementAnswer { runs, order } = client.get_as(REPLACEMENT, &[]).await?;
+        let ReplacementAnswer {
+            runs,
+            order,
+            is_unmanaged,
+        } = client.get_as(REPLACEMENT, &[]).await?;
+        // Only at startup: deleting the Cluster later must not restart all nodes at once.
+        if let Some(newer) = self.newer.take() {
+            let version = &newer.version;
+            if !is_unmanaged || self.running.on_trial().is_some() {
+                tracing::warn!(
+                    version,
+                    "this host has a newer binary than the Cluster selects"
+                );
+            } else if let Err(error) = self.running.return_to(&newer) {
+                tracing::warn!(version, %error, "cannot run this host's newer binary");
+            }
+        }
         if let Some(given) = self.running.on_trial()
             && runs.as_ref() == Some(&self.current_digest)
             && order.as_ref().is_none_or(|it| it.given != given)

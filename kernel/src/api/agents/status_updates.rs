@@ -178,9 +178,10 @@ impl UpdateRecorder {
     }
 
     async fn record_health(&self, health: v1::NodeHealth) -> Result<(), CloseReason> {
+        let state = self.kernel.state();
         let conditions = health.conditions.iter().filter_map(|json| {
             let it: NodeCondition = serde_json::from_str(json).ok()?;
-            Some(NodeCondition {
+            (it.kind.since() <= state.cluster_version).then(|| NodeCondition {
                 kind: it.kind,
                 reason: truncate(it.reason),
                 message: truncate(it.message),
@@ -194,7 +195,6 @@ impl UpdateRecorder {
             probes: health.probes.and_then(|it| serde_json::from_str(&it).ok()),
         }
         .normalized();
-        let state = self.kernel.state();
         let known = state
             .agents
             .get(&command.agent)

@@ -176,7 +176,7 @@ form!(NodeCondition {
 numbers!(ConditionKind, "kind of node condition" {
     0 = DiskPressure, 1 = InodePressure, 2 = MemoryPressure, 3 = ContainerNetworkBlocked,
     4 = NetworkUnreachable, 5 = TunnelUnavailable, 6 = AddressesExhausted,
-    7 = EncryptionUnavailable,
+    7 = EncryptionUnavailable, 8 = AddressLost, 9 = DuplicateName, 10 = NewerBinaryUnused,
 });
 form!(ProbeReport {
     reaches_peers,

@@ -1,6 +1,9 @@
 //! Node conditions in the status report, and in the status of the workloads that they affect.
 
+use std::collections::BTreeMap;
+
 use kelson_model::agent::AgentState;
+use kelson_model::cluster::NEWER_BINARY_ATTRIBUTE;
 use kelson_model::node_health::{ConditionKind, NodeCondition, NodeConditionRow};
 use kelson_model::view::Explanation;
 
@@ -26,6 +29,43 @@ pub fn condition_row(agent: &Agent, condition: &NodeCondition) -> NodeConditionR
 pub fn node_conditions(state: &State) -> impl Iterator<Item = NodeConditionRow> {
     let agents = state.agents_with_conditions();
     agents.flat_map(|agent| agent.conditions().map(move |it| condition_row(agent, it)))
+}
+
+/// The conditions that follow from the agents' descriptions, and so are not stored.
+pub(super) fn derived_conditions(state: &State) -> impl Iterator<Item = NodeConditionRow> {
+    let agents = || {
+        state
+            .agents
+            .values()
+            .filter(|it| it.state != AgentState::Gone)
+    };
+    let mut names = BTreeMap::new();
+    let duplicates = agents().filter_map(move |agent| {
+        let first = *names
+            .entry(agent.description.name.as_str())
+            .or_insert(agent.id);
+        let condition = (first != agent.id).then(|| NodeCondition {
+            kind: ConditionKind::DuplicateName,
+            reason: "NameInUse".to_owned(),
+            message: format!("{first} has the same name, so placement counts them as one node"),
+            remedy: "restart one of them with another --name, or mark a retired one with `kelson \
+                     agents gone ID`"
+                .to_owned(),
+        })?;
+        Some(condition_row(agent, &condition))
+    });
+    let outdated = agents().filter_map(|agent| {
+        let newer = agent.description.attributes.get(NEWER_BINARY_ATTRIBUTE)?;
+        let own = &agent.description.version;
+        let condition = NodeCondition {
+            kind: ConditionKind::NewerBinaryUnused,
+            reason: "ClusterManifest".to_owned(),
+            message: format!("its host has Kelson {newer}, but the Cluster manifest selects {own}"),
+            remedy: "upload that release, and name it in the manifest".to_owned(),
+        };
+        Some(condition_row(agent, &condition))
+    });
+    duplicates.chain(outdated)
 }
 
 /// One line for each condition of the nodes that run an object's tasks.

@@ -1,6 +1,6 @@
 //! Queries about the upgrade in progress.
 
-use kelson_model::cluster::{ReplacementAnswer, ReplacementOrder, UpgradeNode};
+use kelson_model::cluster::{CLUSTER, ReplacementAnswer, ReplacementOrder, UpgradeNode};
 use kelson_model::object::{Health, RolloutState};
 
 use crate::object::Object;
@@ -53,7 +53,15 @@ impl State {
                 UpgradeNode::Agent(id) => self.is_ready(id),
             }),
             order,
+            is_unmanaged: !self.selects_binaries(),
         }
+    }
+
+    /// Whether a Cluster names a binary, or an upgrade has not soaked.
+    fn selects_binaries(&self) -> bool {
+        let mut specs = self.objects_of_kind(CLUSTER).map(|(_, it)| it.spec.value());
+        specs.any(|it| it.get("kernel").is_some())
+            || self.upgrade.as_ref().is_some_and(|it| it.open.is_some())
     }
 
     /// Whether the cluster version waits for a soak instead of rising as soon as all members

@@ -1973,7 +1973,7 @@ export interface components {
         /** @enum {string} */
         Condition: "healthy" | "accepted";
         /** @enum {string} */
-        ConditionKind: "DiskPressure" | "InodePressure" | "MemoryPressure" | "ContainerNetworkBlocked" | "NetworkUnreachable" | "TunnelUnavailable" | "AddressesExhausted" | "EncryptionUnavailable";
+        ConditionKind: "DiskPressure" | "InodePressure" | "MemoryPressure" | "ContainerNetworkBlocked" | "NetworkUnreachable" | "TunnelUnavailable" | "AddressesExhausted" | "EncryptionUnavailable" | "AddressLost" | "DuplicateName" | "NewerBinaryUnused";
         ConfigAnswer: {
             changed: boolean;
         };
@@ -3258,6 +3258,7 @@ export interface components {
             text: string;
         };
         ReplacementAnswer: {
+            isUnmanaged: boolean;
             order: components["schemas"]["ReplacementOrder"] | null;
             runs: components["schemas"]["Digest"] | null;
         };

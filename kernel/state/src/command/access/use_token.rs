@@ -130,6 +130,20 @@ fn admit_agent(
         });
         return Ok(id);
     }
+    let is_namesake =
+        |it: &&Arc<Agent>| it.state != AgentState::Gone && it.description.name == name;
+    if state.cluster_version >= 5
+        && let Some(other) = state.agents.values().find(is_namesake)
+    {
+        let id = other.id;
+        return Err(refusal(
+            Code::TokenRefused,
+            format!("the agent {id} already has the name \"{name}\""),
+            format!(
+                "give another name with --name; if this node replaces it, first run `kelson agents gone {id}`"
+            ),
+        ));
+    }
     let id = state.next_agent();
     let message = format!("{id} ({name}) joined with {token}");
     state.push_event(context.event("AgentJoined", None, message));

@@ -3,15 +3,19 @@
 use core::net::IpAddr;
 
 use kelson_model::agent::{AgentDescription, AgentState};
+use kelson_model::cluster::NEWER_BINARY_ATTRIBUTE;
 use kelson_model::id::{AgentId, TaskId};
 use kelson_model::node_health::{ConditionKind, NodeCondition, ProbeReport};
 use kelson_model::object::{Health, RolloutState};
 use kelson_model::task::TaskState;
+use kelson_model::time::WallTime;
 use kelson_scheduler_api::Op;
 use kelson_state::command::{Command, RecordNodeHealth, RegisterAgent, SetNetworkFault};
 use kelson_state::network_faults::diagnose;
 use kelson_state::record::NetworkFault;
-use kelson_state::report::{explain_node_conditions, node_conditions, object_status};
+use kelson_state::report::{
+    explain_node_conditions, node_conditions, object_status, status_report,
+};
 use serde_json::json;
 
 use crate::support::world::{
@@ -115,6 +119,51 @@ fn pressure_refuses_launches_until_it_is_cleared_or_the_agent_restarts() {
         cluster: String::new(),
     }));
     assert_eq!(world.the_agent(agent).health, None);
+}
+
+#[test]
+fn a_duplicate_name_and_an_unused_binary_show_in_the_status() {
+    let mut world = cluster(2);
+    let rows = |world: &World| {
+        let rows = status_report(&world.state, None, WallTime(0)).node_conditions;
+        Vec::from_iter(
+            rows.iter()
+                .map(|it| format!("{} {}", it.agent, it.condition.kind)),
+        )
+    };
+    assert_eq!(rows(&world), ["agt_2 DuplicateName"]);
+    world.set_agent(AgentId(1), AgentState::Gone);
+    world.attach(AgentDescription {
+        name: "other".to_owned(),
+        attributes: [(NEWER_BINARY_ATTRIBUTE.to_owned(), "9.0.0".to_owned())].into(),
+        ..machine(4, 1024)
+    });
+    assert_eq!(rows(&world), ["agt_3 NewerBinaryUnused"]);
+}
+
+#[test]
+fn a_lost_address_replaces_the_advice_about_firewalls() {
+    let mut world = cluster(2);
+    world.apply(Command::SetClusterVersion(SetClusterVersion { version: 5 }));
+    let probes = ProbeReport {
+        silent_hosts: vec![ip(2)],
+        ..ProbeReport::default()
+    };
+    world.done(report(1, &[], Some(probes)));
+    let remedy = |world: &World| diagnose(&world.state)[&AgentId(2)].condition.remedy.clone();
+    world.done(report(
+        2,
+        &[],
+        Some(ProbeReport {
+            reaches_peers: true,
+            ..ProbeReport::default()
+        }),
+    ));
+    assert!(remedy(&world).contains("firewall"));
+    let own = world.the_agent(AgentId(2)).probes().cloned();
+    world.done(report(2, &[ConditionKind::AddressLost], own));
+    world.state = through_snapshot(&world.state);
+    assert_eq!(remedy(&world), "repair it");
 }
 
 #[test]

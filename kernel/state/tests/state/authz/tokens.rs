@@ -66,6 +66,31 @@ fn by_a_token_for_one_machine_one_joins_and_may_ask_again() {
 }
 
 #[test]
+fn a_name_is_taken_until_its_agent_is_gone() {
+    let mut world = World::new();
+    let version = kelson_state::command::SetClusterVersion { version: 5 };
+    world.apply(Command::SetClusterVersion(version));
+    let token = world.token(create(Role::Agent, 2));
+    let first = joined(&mut world, joining(token, "one"));
+    let clone = UseToken {
+        joining: Joining::Agent {
+            name: "one".to_owned(),
+            directory: "another directory".to_owned(),
+        },
+        ..joining(token, "another key")
+    };
+    let refusal = world.refused(Command::UseToken(clone.clone()));
+    assert!(
+        refusal.hint.contains(&format!("agents gone {first}")),
+        "{refusal}"
+    );
+    let again = world.token(create(Role::Agent, 1));
+    assert_eq!(joined(&mut world, joining(again, "one")), first);
+    world.set_agent(first, AgentState::Gone);
+    assert_ne!(joined(&mut world, clone), first);
+}
+
+#[test]
 fn a_token_that_is_asked_for_again_is_the_same() {
     let mut world = World::new();
     let asked = Command::CreateToken(create(Role::Agent, 1));
@@ -81,7 +106,7 @@ fn with_one_key_several_agents_join_and_the_first_speaks_for_all() {
     let token = world.token(create(Role::Agent, 3));
     let of = |directory: &str| UseToken {
         joining: Joining::Agent {
-            name: "rack".to_owned(),
+            name: format!("rack-{directory}"),
             directory: directory.to_owned(),
         },
         ..joining(token, "rack")
