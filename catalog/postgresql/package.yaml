@@ -2,7 +2,7 @@ apiVersion: kelson/v1
 kind: Package
 metadata: {name: postgresql}
 spec:
-  version: 2.1.0
+  version: 2.2.0
   description: A relational database with Patroni failover, TLS, backups and point-in-time recovery.
   homepage: https://www.postgresql.org
   license: PostgreSQL
@@ -68,6 +68,7 @@ spec:
     ca: {generate: certificateAuthority, rotate: [dev, production, production-v1], description: Signs the servers' certificates if `certificates` is empty.}
     ca-cert: {generate: template, template: "$(secrets.ca)", description: "The CA's certificate without its key, for clients."}
     archive-key: {generate: password, rotate: [], description: The archive's secret access key. Replace it with yours.}
+  acceptsNewSecrets: [dev, production, production-v1]
   dependencies:
     - package: etcd
       option: etcd

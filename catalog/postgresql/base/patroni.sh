@@ -16,6 +16,16 @@ issue_patroni_certificate() {
     openssl x509 -in etcd-ca.pem -out etcd-ca.crt
 }
 
+# Only a password that is new to this volume is set. Otherwise a member that restarts with the old
+# one during a rotation would undo it.
+adopt_internal_password() {
+    local hash
+    hash=$(openssl passwd -6 -salt "$MEMBER" -stdin <<<"$PGPASSWORD")
+    [[ $hash != "$(cat data/internal-password.hash 2>/dev/null)" ]] || return 0
+    await_internal_password "$(<socket-directory)"
+    (umask 077 && echo "$hash" >data/internal-password.hash)
+}
+
 case $1 in
 serve)
     if [[ ! -v WAS_ROOT ]]; then
@@ -28,6 +38,7 @@ serve)
     # Python caches bytecode only in a writable copy, and Barman starts for each WAL segment.
     mkdir -p lib
     cp -r --no-preserve=mode pypi/{barman,patroni} lib/
+    (adopt_internal_password &)
     exec "$python" cluster/server.py
     ;;
 role)

@@ -115,6 +115,21 @@ alter role kelson password :'password';
 END
 }
 
+# Waits until this task's server accepts the internal password. Kept volumes may have another one,
+# which a primary replaces through its socket. The commit cannot wait for the locked-out standbys.
+# Usage: await_internal_password SOCKET_DIRECTORY
+await_internal_password() {
+    local error
+    until error=$(LC_ALL=C sql -c '' 2>&1); do
+        if [[ $error == *'password authentication failed'* &&
+            $(on_primary -h "$1" -p "$PORT_SQL" -c 'select pg_is_in_recovery()') == f ]]; then
+            echo "the data has another internal password: setting the one from git"
+            PGHOST=$1 PGPORT=$PORT_SQL PGOPTIONS='-c synchronous_commit=local' set_internal_password || true
+        fi
+        sleep 1
+    done
+}
+
 load_dump() {
     tail -n 8 data/dump.sql | grep -q '^-- PostgreSQL database cluster dump complete' ||
         fail "dump.sql is incomplete: restore another backup"

@@ -88,8 +88,12 @@ serve.primary)
     elif [[ $major != $(major_of postgres) ]] && bash postgresql.sh upgrade; then
         switch_to data/upgraded
     fi
+    # The socket exists only until the password works.
+    socket=$(mktemp -dp /tmp)
+    sed -i '1i local all kelson trust' hba.conf
+    ({ trap 'rm -rf "$socket"' EXIT && await_internal_password "$socket"; } &)
     (track_standbys &)
-    serve
+    serve -c unix_socket_directories="$socket"
     ;;
 serve.follower)
     rm -rf "$PGDATA/postmaster.pid" data/upgraded

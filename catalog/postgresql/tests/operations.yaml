@@ -38,7 +38,7 @@ spec:
     - wait: {}
     - check: [application, "2"]
     - check: [login, reports, ours]
-    - reinstall: {}
+    - reinstall: {newSecrets: true}
     - check: [standbys, quorum, "2"]
     - upgrade: {replicas: 1}
     - check: [write]

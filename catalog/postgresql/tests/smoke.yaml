@@ -15,7 +15,7 @@ spec:
     - check: [application, "2"]
     - upgrade: {replicas: 2, config: max_connections = 200}
     - check: [standbys, sync, "1"]
-    - reinstall: {}
+    - reinstall: {newSecrets: true}
     - upgrade: {version: "18.6", upgradeFrom: "17.10", config: ""}
     - check: [standbys, sync, "1"]
     - check: [verify]
