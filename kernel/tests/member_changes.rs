@@ -550,7 +550,7 @@ async fn an_agent_of_a_follower_stays_ready_across_a_change_of_leader_and_is_mis
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_write_goes_to_the_leader_even_with_the_stale_parameter() {
+async fn a_follower_rejects_a_write_with_the_stale_parameter() {
     use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 
     let peers = start().trio().await;
@@ -570,7 +570,7 @@ async fn a_write_goes_to_the_leader_even_with_the_stale_parameter() {
     stream.write_all(request.as_bytes()).await.unwrap();
     let mut answer = String::new();
     stream.read_to_string(&mut answer).await.unwrap();
-    assert_eq!(answer.split(' ').nth(1), Some("200"), "{answer}");
+    assert_eq!(answer.split(' ').nth(1), Some("400"), "{answer}");
 }
 
 #[tokio::test(flavor = "multi_thread")]
