@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use kelson_model::secret::SecretName;
-use kelson_trust::Plaintext;
+use kelson_trust::{Plaintext, Secret};
 
 use crate::error::{Cause, Error};
 use crate::format::{Generator, SecretSpec};
@@ -12,17 +12,19 @@ use crate::options::fill;
 
 const CERTIFICATE_BEGIN: &str = "-----BEGIN CERTIFICATE-----";
 const CERTIFICATE_END: &str = "-----END CERTIFICATE-----";
+const BCRYPT_COST: u32 = 10;
 
 /// Decrypted secrets.
 pub type SecretValues = BTreeMap<SecretName, Plaintext>;
 
-/// A secret with `generate: template`, of one instance.
+/// A secret with a `template`, of one instance.
 #[derive(Debug, Clone)]
 pub struct DerivedSecret {
     /// Its name.
     pub name: SecretName,
     /// Its template, in which only `$(secrets.KEY)` is left.
     template: String,
+    is_hashed: bool,
     /// By key.
     inputs: BTreeMap<String, (SecretName, Generator)>,
 }
@@ -45,6 +47,7 @@ impl DerivedSecret {
         Ok(Some(Self {
             name: instance.secret(key),
             template: fill(&template.replace("$(zone)", &zone), &instance.values()?),
+            is_hashed: spec.generate == Generator::Bcrypt,
             inputs: spec.inputs().filter_map(input).collect(),
         }))
     }
@@ -83,8 +86,17 @@ impl DerivedSecret {
             }
             text.push_str(rest);
         }
+        if self.is_hashed {
+            text = bcrypt_hash(&text).map_err(|error| failed(error.to_string()))?;
+        }
         Plaintext::new(text.into_bytes()).map_err(|error| failed(error.to_string()))
     }
+}
+
+fn bcrypt_hash(text: &str) -> anyhow::Result<String> {
+    let salt = u128::from_str_radix(Secret::random::<16>()?.expose(), 16)?;
+    let hash = bcrypt::hash_with_salt(text, BCRYPT_COST, salt.to_be_bytes());
+    Ok(hash.map_err(anyhow::Error::msg)?.to_string())
 }
 
 /// The first certificate, without a key that precedes or follows it.

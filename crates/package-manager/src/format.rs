@@ -88,7 +88,7 @@ pub struct SecretSpec {
     /// What it is for.
     #[serde(default)]
     pub description: String,
-    /// The text of a [`Generator::Template`].
+    /// The text of a [`Generator::Template`] or a [`Generator::Bcrypt`].
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub template: Option<String>,
     /// The profiles that survive its rotation. Default: all for a password, and none for a CA.
@@ -110,7 +110,7 @@ impl SecretSpec {
         match self.generate {
             Generator::Password => self.rotate.as_ref().is_none_or(|it| !it.is_empty()),
             Generator::CertificateAuthority => true,
-            Generator::Template => false,
+            Generator::Template | Generator::Bcrypt => false,
         }
     }
 
@@ -132,6 +132,8 @@ pub enum Generator {
     CertificateAuthority,
     /// A string that is composed of options and other secrets.
     Template,
+    /// The bcrypt hash of such a string.
+    Bcrypt,
 }
 
 /// Another package that an instance needs.
@@ -346,8 +348,9 @@ impl PackageSpec {
         };
         for (key, secret) in &self.secrets {
             let at = pointer_join("/spec/secrets", key);
-            if (secret.generate == Generator::Template) != secret.template.is_some() {
-                let message = "`generate: template` and `template` go together";
+            let is_derived = matches!(secret.generate, Generator::Template | Generator::Bcrypt);
+            if is_derived != secret.template.is_some() {
+                let message = "`template` goes with `generate: template` or `generate: bcrypt`";
                 faults.push(document.fault(&at, message, ""));
             } else if let Some(input) = secret.inputs().find(|it| !is_random(it)) {
                 let message = format!("the template cannot use the secret \"{input}\"");

@@ -54,7 +54,9 @@ impl MissingSecret {
     fn generate(&self, inputs: &SecretValues, now: WallTime) -> Result<Plaintext, Error> {
         let value = match (&self.derived, self.generator) {
             (Some(derived), _) => return derived.render(inputs),
-            (None, Generator::Password | Generator::Template) => Secret::random::<16>(),
+            (None, Generator::Password | Generator::Template | Generator::Bcrypt) => {
+                Secret::random::<16>()
+            }
             (None, Generator::CertificateAuthority) => {
                 CertificateAuthority::generate(&self.name.name, now).map(|it| it.to_pem())
             }

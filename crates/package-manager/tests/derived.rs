@@ -85,6 +85,7 @@ impl Chosen {
     fn new() -> Self {
         let secrets = "  secrets: {password: {generate: password}, ca: {generate: certificateAuthority}, \
             url: {generate: template, template: 'db://$(vars.greeting):$(secrets.password)@db'}, \
+            hash: {generate: bcrypt, template: $(secrets.password)}, \
             cert: {generate: template, template: $(secrets.ca)}}\n  options:\n";
         let key = AgeKey::generate();
         let file = encrypt(&secret("password"), &plaintext("a@b/c%\n"), &[key.public()]).unwrap();
@@ -138,6 +139,15 @@ fn a_url_follows_a_chosen_password_and_a_changed_option() {
     assert!(change.outdated.is_empty());
     let unrelated = update(&it.repository, &it.catalog, "instances=2").unwrap();
     assert_eq!(unrelated.missing_secrets(), []);
+}
+
+#[test]
+fn a_hash_verifies_the_chosen_password() {
+    let mut it = Chosen::new();
+    it.install();
+    let file = text(&it.repository, "secrets/default/web-hash.age");
+    let hash = it.key.open(&secret("hash"), file.as_bytes()).unwrap();
+    assert!(bcrypt::verify("a@b/c%", hash.as_text().unwrap()).unwrap());
 }
 
 #[test]
