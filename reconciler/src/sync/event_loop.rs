@@ -7,7 +7,6 @@ use kelson_model::time::WallTime;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
-use super::fetcher::FetchStatus;
 use super::pass::Reconciler;
 use super::retry::PassError;
 use super::uncommitted::UncommittedScanner;

@@ -83,7 +83,8 @@ fn max_bytes_is_capped_and_cannot_be_set_by_a_tenant() {
     };
     assert_eq!(given("64Mi", json!({})), Some(64 << 20));
     assert_eq!(given("1Gi", json!({})), Some(512 << 20));
-    assert_eq!(given("64Mi", json!({"namespaces": ["shop"]})), None);
+    let tenant = json!({"namespaces": ["shop"], "urls": ["*"]});
+    assert_eq!(given("64Mi", tenant), None);
 }
 
 #[tokio::test]
@@ -106,7 +107,7 @@ async fn member_local_repositories_are_fetched_only_while_the_declarer_has_every
             Box::new(move |found: Result<Revision, String>| drop(ended.send(found)))
         }),
     };
-    let narrow = || Some(json!({"namespaces": ["shop"]}));
+    let narrow = || Some(json!({"namespaces": ["shop"], "urls": ["*"]}));
     let (sender, declarations) = watch::channel(declared("ssh://localhost/bank", narrow()));
     let story = async {
         let refused = fetches.recv().await.unwrap().unwrap_err();

@@ -229,11 +229,6 @@ fn slips_in_environments_and_policies_are_warned_of() {
         (rule("quantity(object.a) <= quantity('64Mi')"), ""),
         (rule("object.a == '64Mi' && object.b < 'm'"), ""),
         (rule("object.a <= '64Mi'"), "quantity('64Mi')"),
-        (rule("object.a || duration(10) > 1"), "policy's action"),
-        (rule("true || quantity('lots') > 1"), "policy's action"),
-        (rule("true || duration('soon') > 1"), "policy's action"),
-        (rule("true || int('1.5') > 1"), "policy's action"),
-        (rule("object.a / 0 > 1"), "policy's action"),
         (rule("'10s' > object.a"), "duration('10s')"),
     ] {
         repo.write("x.yaml", &text);

@@ -46,7 +46,7 @@ fn a_tenant_declares_no_source_that_reads_what_is_the_members_own() {
             "apiVersion: kelson/v1\nkind: Source\nmetadata: {{name: peek, namespace: shop}}\nspec: {{git: {{{git}}}}}\n"
         )
     };
-    let may = json!({"kinds": ["*", "Source"]});
+    let may = json!({"kinds": ["*", "Source"], "urls": ["*"]});
     for git in [
         "url: 'https://forge/shop'",
         "url: 'git@forge:shop', credentials: shop",
@@ -92,7 +92,9 @@ fn a_source_declares_only_addresses_that_all_allow_through_whom_its_rights_came(
             "apiVersion: kelson/v1\nkind: Source\nmetadata: {{name: peek, namespace: shop}}\nspec: {{git: {{url: '{url}'}}}}\n"
         )
     };
-    let any = json!({"kinds": ["*", "Source"]});
+    let any = json!({"kinds": ["*", "Source"], "urls": ["*"]});
+    let none = json!({"kinds": ["*", "Source"]});
+    assert!(!is_taken(&declaring("https://forge/shop"), &none, &any));
     let some = json!({"kinds": ["*", "Source"], "urls": ["https://forge/shop"]});
     for (may, above) in [(&some, &any), (&any, &some)] {
         assert!(is_taken(&declaring("https://forge/shop/web"), may, above));
