@@ -10,7 +10,9 @@ use kelson_model::object::{Health, RolloutState};
 use kelson_model::task::TaskState;
 use kelson_model::time::WallTime;
 use kelson_scheduler_api::Op;
-use kelson_state::command::{Command, RecordNodeHealth, RegisterAgent, SetNetworkFault};
+use kelson_state::command::{
+    Command, RecordNodeHealth, RegisterAgent, SetClusterVersion, SetNetworkFault,
+};
 use kelson_state::network_faults::diagnose;
 use kelson_state::record::NetworkFault;
 use kelson_state::report::{
