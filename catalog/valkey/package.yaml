@@ -2,7 +2,7 @@ apiVersion: kelson/v1
 kind: Package
 metadata: {name: valkey}
 spec:
-  version: 2.1.0
+  version: 2.2.0
   description: A Redis-compatible key-value store with Sentinel failover, TLS, metrics and backups.
   homepage: https://valkey.io
   license: BSD-3-Clause
@@ -14,9 +14,9 @@ spec:
     memory: {type: bytes, minimum: 32Mi, description: Memory limit of each server.}
     maxMemory:
       type: bytes
-      maximum: 1000Gi
+      maximum: 90% of $(vars.memory)
       pattern: "[0-9]+[KMG]iB?"
-      description: Size of the data at which writes fail. Keep it at about half of `memory`.
+      description: Size of the data at which writes fail. Snapshots and buffers need the rest of `memory`.
     disk: {type: bytes, description: Size of each server's volume.}
     appendFsync: {type: string, enum: [always, everysec], description: When writes are flushed to disk.}
     failOverAfter: {type: duration, minimum: 1s, description: How long a primary may be down before a replica is promoted.}
@@ -39,6 +39,7 @@ spec:
   secrets:
     password: {generate: password, description: Password of the default user.}
     internal: {generate: password, description: "Password of the user `kelson`, for replication, Sentinel and metrics."}
+  acceptsNewSecrets: [dev, production-v1]
   upgrades:
     - before: 2.0.0
       profiles: {production: production-v1}

@@ -9,7 +9,7 @@ spec:
     replicas: 1
     cpus: 0.1
     memory: 128Mi
-    maxMemory: 64Mi
+    maxMemory: 50% of $(vars.memory)
     disk: 256Mi
     appendFsync: always
     failOverAfter: 10s

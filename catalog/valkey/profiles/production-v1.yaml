@@ -4,7 +4,7 @@ kind: Overlay
 metadata: {name: production-v1}
 spec:
   bases: [dev.yaml]
-  vars: {replicas: 2, cpus: 0.5, memory: 1Gi, maxMemory: 512Mi, disk: 4Gi}
+  vars: {replicas: 2, cpus: 0.5, memory: 1Gi, disk: 4Gi}
   patches:
     - target: {kind: Stateful}
       merge:

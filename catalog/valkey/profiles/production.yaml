@@ -9,7 +9,7 @@ spec:
     replicas: 3
     cpus: 0.5
     memory: 1Gi
-    maxMemory: 512Mi
+    maxMemory: 50% of $(vars.memory)
     disk: 4Gi
     appendFsync: always
     failOverAfter: 3s

@@ -5,7 +5,7 @@ spec:
   format: 2
   profile: production
   agents: 3
-  set: {version: "9.0.3", backupStore: drill, memory: 128Mi, maxMemory: 64Mi, disk: 256Mi}
+  set: {version: "9.0.3", backupStore: drill, memory: 128Mi, disk: 256Mi}
   client: drill-client.yaml
   timeout: 6m
   steps:
