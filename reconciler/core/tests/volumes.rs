@@ -266,7 +266,7 @@ fn a_tenants_task_reaches_the_files_of_its_node_only_with_a_grant() {
             let commit = [("a.yaml", text.as_bytes())];
             let mut loaded = load_with(&commit, &kinds, &mut ParseCache::default());
             check_host_access(&mut loaded, &kinds, &tenancy);
-            let codes = Vec::from_iter(loaded.faults.iter().map(|it| it.code));
+            let codes = Vec::from_iter(loaded.faults.iter().map(|it| it.code.clone()));
             let expected = (needs_grant && !is_granted).then_some(Code::BeyondRights);
             assert_eq!(codes, Vec::from_iter(expected), "{task} {may}");
         }
