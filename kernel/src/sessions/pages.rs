@@ -184,10 +184,9 @@ impl AssignmentPages {
                 }
                 AssignedAction::Stop(reason) => {
                     let object = self.state.object_of(task.workload());
-                    let is_autoscaled = reason == StopReason::ScaledDown
-                        && object.is_some_and(|it| it.scale.is_some());
+                    let count = object.and_then(|it| Some(it.scale.as_ref()?.count));
                     Wire::Stop(v1::StopOrder {
-                        default_drain_millis: is_autoscaled.then_some(AUTOSCALE_DRAIN_MILLIS),
+                        default_drain_millis: default_drain_millis(reason, count),
                         ..stop(reason)
                     })
                 }
@@ -219,9 +218,15 @@ impl AssignmentPages {
     }
 }
 
-/// The maximum of `stop.drain`. No successor waits for a task that the autoscaler stops, and its
-/// drain ends with its last connection.
+/// The maximum of `stop.drain`.
 const AUTOSCALE_DRAIN_MILLIS: u64 = 3_600_000;
+
+/// A task that the autoscaler stops may be serving requests, so it drains until its last connection
+/// ends. At a `count` of zero it serves none, and the next request may have to wait for its exit.
+fn default_drain_millis(reason: StopReason, count: Option<u32>) -> Option<u64> {
+    let is_busy = reason == StopReason::ScaledDown && count.is_some_and(|it| it > 0);
+    is_busy.then_some(AUTOSCALE_DRAIN_MILLIS)
+}
 
 fn stop(reason: StopReason) -> v1::StopOrder {
     v1::StopOrder {
@@ -292,4 +297,17 @@ pub(super) fn unknown_tasks_to_stop(
 ) -> impl Iterator<Item = TaskId> + '_ {
     let unknown = state.unknown_tasks_on(agent);
     unknown.filter_map(|(task, record)| record.is_stopping.then_some(task))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_scale_down_that_leaves_instances_drains_for_long() {
+        let drain = |count| default_drain_millis(StopReason::ScaledDown, count);
+        assert_eq!(drain(Some(1)), Some(AUTOSCALE_DRAIN_MILLIS));
+        assert_eq!((drain(Some(0)), drain(None)), (None, None));
+        assert_eq!(default_drain_millis(StopReason::ByHand, Some(1)), None);
+    }
 }
