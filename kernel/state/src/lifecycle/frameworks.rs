@@ -147,7 +147,12 @@ pub(crate) fn bind_new_fields(state: &mut State, before: u32) {
         let starts_autoscaling = before < AUTOSCALE_SINCE
             && state.cluster_version >= AUTOSCALE_SINCE
             && spec.get("autoscale").is_some();
+        // Version 4 stores a template without `copyImage: false`.
+        let declines_copy = before < 5
+            && state.cluster_version >= 5
+            && object.spec.text().contains(r#""copyImage":false"#);
         starts_autoscaling
+            || declines_copy
             || places
                 .iter()
                 .any(|place| reader.used(&spec, place).iter().any(is_new))

@@ -172,3 +172,23 @@ fn only_an_image_at_version_3_replaces_the_command() {
         );
     }
 }
+
+#[test]
+fn a_declined_copy_of_the_image_takes_effect_with_version_5_and_restarts_no_task() {
+    let (mut world, mut framework, web) = (World::at(4), install("2"), service("web"));
+    framework.description.kinds[0].schema = json!({"$ref": "urn:kelson:template"});
+    world.done(Command::InstallFramework(Box::new(framework)));
+    let volume = json!({"name": "data", "size": "1Mi", "path": "/data", "copyImage": false});
+    world.serve(&web, json!({"run": {"image": "a"}, "volumes": [volume]}));
+    let stored = |world: &World| {
+        let generation = &world.object(&web).history[0];
+        (
+            generation.templates[0].volumes[0].copy_image,
+            generation.template_ids.clone(),
+        )
+    };
+    let (copies, ids) = stored(&world);
+    assert_eq!(copies, None);
+    world.raise(5);
+    assert_eq!(stored(&world), (Some(false), ids));
+}
