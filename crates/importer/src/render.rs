@@ -192,7 +192,15 @@ impl Renderer<'_> {
         }
         run.set("env", env);
         run.set("files", self.files(task, stem));
-        run.set("mounts", task.mounts.clone());
+        let mounts = task.mounts.iter().cloned().map(|mut mount| {
+            let has = |field| mount.field(field) != Yaml::Absent;
+            // Only Docker's own volumes start as the image's directory, and their mounts say so.
+            if task.image.is_some() && (has("volume") || has("sharedVolume")) && !has("copyImage") {
+                mount.set("copyImage", false);
+            }
+            mount
+        });
+        run.set("mounts", Vec::from_iter(mounts));
         run.extend(&task.run);
         run.set("portVariables", task.limits.map(|_| false));
         if is_step {
@@ -231,6 +239,7 @@ impl Renderer<'_> {
             let size = text::size(volume.size.unwrap_or(DEFAULT_VOLUME));
             let path = Some(&volume.path).filter(|it| !it.is_empty());
             let mut entry = map! {"name" => &volume.name, "size" => size, "path" => path};
+            entry.set("copyImage", path.and(task.image.as_ref()).map(|_| false));
             entry.extend(&volume.fields);
             volumes.push(entry);
         }
