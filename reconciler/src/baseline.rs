@@ -14,7 +14,7 @@ use kelson_model::object::{ObjectKey, PrunePolicy};
 use kelson_model::source::SourceRecord;
 use kelson_reconciler_core::manifest::{Kinds, LoadedCommit, OVERLAY, decode_lossy};
 use kelson_reconciler_core::observed::Observed;
-use kelson_reconciler_core::plan::{Baseline, Effect, EffectKind, Plan, StepKind};
+use kelson_reconciler_core::plan::{Baseline, Effect, EffectKind, Plan, SkipReason, StepKind};
 
 use crate::load::desired::Loader;
 use crate::load::validator::SchemaOnly;
@@ -62,7 +62,16 @@ impl Candidate {
         };
         let written = match record.applied.is_none() || record.applied == files.revision() {
             true => Vec::new(),
-            false => keys(&[StepKind::Create, StepKind::Update]),
+            false => {
+                // A suspended object takes its change when it resumes, with nothing left to compare.
+                let suspended = plan
+                    .report
+                    .iter()
+                    .filter(|it| it.why == SkipReason::Suspended);
+                let mut written = keys(&[StepKind::Create, StepKind::Update]);
+                written.extend(suspended.map(|it| it.object.clone()));
+                written
+            }
         };
         let deleted = keys(&[StepKind::Delete]);
         let guarded = plan.effects.iter().filter_map(|it| it.object.clone());

@@ -176,6 +176,7 @@ fn removing_a_protection_is_held_but_adjusting_it_is_not() {
     );
     let open = "hosts: [a.test], rules: [{service: a, port: b}]";
     let closed = format!("{open}, access: {{sourceRanges: [10.0.0.0/8]}}");
+    let secure = format!("{open}, tls: {{acme: true}}");
     for (kind, strict, lax, text) in [
         ("Namespace", "limit: {cpus: 2}", "", "quota of cpus"),
         ("Namespace", "security: {allowRoot: false}", "", "allowRoot"),
@@ -183,6 +184,13 @@ fn removing_a_protection_is_held_but_adjusting_it_is_not() {
         ("Policy", RULE, &warns, "deny"),
         ("BackupStore", STORE, &reads, "backups to it stop"),
         ("Route", &closed, open, "sourceRanges"),
+        ("Route", &secure, open, "`tls`"),
+        (
+            "Cluster",
+            "network: {encryption: wireguard}",
+            "network: {encryption: none}",
+            "encryption",
+        ),
     ] {
         let (strict, lax) = ([(kind, "a", strict)], [(kind, "a", lax)]);
         assert_held(&strict, &lax, RemovesProtection, text);

@@ -25,6 +25,9 @@ pub(super) fn of_deletion(live: &ObservedObject, kinds: &Kinds) -> Option<Effect
         CLUSTER if BackupSpec::of_object(&live.spec).is_some_and(|it| it.is_on()) => {
             "the control plane is no longer backed up"
         }
+        CLUSTER if is_encrypted(&live.spec.value()) => {
+            "traffic between nodes is no longer encrypted"
+        }
         kind if kinds.is_backup_store(kind) => "backups to it stop",
         _ => return None,
     };
@@ -38,6 +41,11 @@ pub(super) fn of_update(key: &ObjectKey, specs: [&Value; 2], kinds: &Kinds) -> O
     let message = Some(lost).filter(|it| !it.is_empty())?;
     let message = format!("{key} loses {message}");
     Some(Effect::new(EffectKind::RemovesProtection, key, message))
+}
+
+fn is_encrypted(cluster: &Value) -> bool {
+    let encryption = cluster.pointer("/network/encryption");
+    encryption.is_some_and(|it| it == "wireguard")
 }
 
 /// Names the protections that a specification provides.
@@ -65,6 +73,10 @@ fn protections(kind: &str, spec: &Value, kinds: &Kinds) -> BTreeSet<String> {
             }
             owners.push(spec);
         }
+        CLUSTER => add(
+            is_encrypted(spec),
+            "the encryption of traffic between nodes",
+        ),
         POLICY => add(is("/action", "deny"), "`action: deny`"),
         SOURCE => {
             let verifies = is("/verify/mode", "head") || is("/verify/mode", "strict");
@@ -83,6 +95,7 @@ fn protections(kind: &str, spec: &Value, kinds: &Kinds) -> BTreeSet<String> {
             let has = |field: &str| access().any(|it| it.get(field).is_some());
             add(has("basicAuth") || has("forwardAuth"), "its authentication");
             add(has("sourceRanges"), "`sourceRanges`");
+            add(spec.get("tls").is_some(), "`tls`");
         }
         _ => owners.extend(templates(kind, spec, kinds).into_iter().map(|it| it.1)),
     }
