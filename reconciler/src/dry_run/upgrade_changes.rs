@@ -163,6 +163,22 @@ const CHANGES: &[Change] = &[
         |it| it.is_long_running() && it.any_task(|task| !task.init.is_empty()),
     ),
     (
+        "an empty volume starts with the content and owner of the image's directory",
+        "if it must stay empty, set `copyImage: false`",
+        |it| {
+            it.any_task(|task| {
+                let mut mounts = task.runs().flat_map(|run| &run.mounts);
+                let mut volumes = task.volumes.iter();
+                task.run.image.is_some()
+                    && (volumes.any(|it| !it.path.is_empty() && it.copy_image.is_none())
+                        || mounts.any(|it| {
+                            it.volume.as_ref().or(it.shared_volume.as_ref()).is_some()
+                                && it.copy_image.is_none()
+                        }))
+            })
+        },
+    ),
+    (
         "passwords are asked for only over HTTPS",
         "make its clients use HTTPS",
         |it| {

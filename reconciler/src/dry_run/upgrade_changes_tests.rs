@@ -48,7 +48,9 @@ fn a_change_of_workloads_lists_only_those_that_it_affects() {
     let mount = |read_only| json!({"command": "a", "mounts": [{"sharedVolume": "v", "path": "v", "readOnly": read_only}]});
     let unique = |across| json!({"constraints": [{"attribute": "machine", "unique": true}], "acrossVersions": across});
     let step = |share| json!({"steps": [{"share": share, "keepOld": true}]});
+    let data = |copies| json!({"run": {"image": "a"}, "volumes": [{"name": "d", "size": "1Mi", "path": "/d", "copyImage": copies}]});
     for (words, affected, unaffected) in [
+        ("empty volume", data(None), data(Some(false))),
         (
             "dynamic ports",
             json!({"ports": port}),
