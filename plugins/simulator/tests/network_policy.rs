@@ -413,7 +413,7 @@ fn a_plan_covers_changed_ports_and_ignores_stopped_tasks() {
     let by_name = json!({"allowFrom": [{"workload": "Service/web", "ports": ["pg"]}]});
     for (port, network, expected) in [
         (
-            json!({"name": "sql", "containerPort": 5432}),
+            json!({"name": "sql", "containerPort": 5432, "publish": "cluster"}),
             &open,
             "198.51.100.1",
         ),
