@@ -2,7 +2,7 @@ apiVersion: kelson/v1
 kind: Package
 metadata: {name: prometheus}
 spec:
-  version: 2.0.0
+  version: 3.0.0
   description: A monitoring system that discovers and scrapes the cluster and its workloads.
   homepage: https://prometheus.io
   license: Apache-2.0
@@ -23,11 +23,23 @@ spec:
     cpus: {type: cpus, description: CPU share of each server.}
     memory: {type: bytes, minimum: 128Mi, description: Memory limit of each server.}
     disk: {type: bytes, description: Size of each server's volume.}
+    retentionSize:
+      type: bytes
+      maximum: 90% of $(vars.disk)
+      description: Size of the data above which the oldest samples are deleted. 0 is no limit.
   secrets:
+    password: {generate: password, description: Password of the user `admin`.}
+    password-hash: {generate: bcrypt, template: "$(secrets.password)", description: What the servers check it against.}
     token: {generate: password, description: "A placeholder. With `ca`, store a cluster-wide reader token under this name."}
   upgrades:
     - before: 2.0.0
       keep: [version]
       note: This instance keeps Prometheus 2.34, which is no longer supported. To upgrade it, see the package's README.
+    - before: 3.0.0
+      # The data may exceed `disk`, and a limit would delete some of it.
+      set: {retentionSize: "0"}
+      note: Clients now need the user admin and its password. To limit the data to the volume, pass --unset retentionSize.
   connect:
     - {label: Query API, workload: "Service/$(vars.name)", port: http}
+    - {label: User, text: admin}
+    - {label: Password, secret: password}

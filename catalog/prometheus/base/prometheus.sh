@@ -31,6 +31,7 @@ global: {scrape_interval: $INTERVAL, evaluation_interval: $INTERVAL}
 rule_files: [rules.yml]
 scrape_configs:
 - job_name: prometheus
+  basic_auth: {username: admin, password_file: password}
   static_configs: [{targets: ["$HOST:$PORT"]}]
 - job_name: kelson
   scheme: $scheme
@@ -50,5 +51,8 @@ $(discovery)
   - {source_labels: [__meta_kelson_agent], target_label: agent}
 EOF
 
-exec prometheus --config.file=prometheus.yml --web.listen-address="$HOST:$PORT" \
-    --storage.tsdb.path=data --storage.tsdb.retention.time="$RETENTION"
+(umask 077 && echo "basic_auth_users: {admin: '$PASSWORD_HASH'}" >web.yml)
+
+exec prometheus --config.file=prometheus.yml --web.config.file=web.yml --web.listen-address="$HOST:$PORT" \
+    --storage.tsdb.path=data --storage.tsdb.retention.time="$RETENTION" \
+    --storage.tsdb.retention.size="${RETENTION_SIZE%B}B"

@@ -13,7 +13,11 @@ spec:
       PORT_NAME: "$(vars.portName)"
       INTERVAL: "$(vars.interval)"
       RETENTION: "$(vars.retention)"
+      RETENTION_SIZE: "$(vars.retentionSize)"
+      PASSWORD_HASH: {secretRef: "$(vars.name)-password-hash"}
     files:
+      - {path: probe.sh, source: ./probe.sh}
+      - {path: password, secretRef: "$(vars.name)-password"}
       - {path: prometheus.sh, source: ./prometheus.sh}
       - {path: ca.pem, content: "$(vars.ca)\n"}
       - {path: token, secretRef: "$(vars.name)-token"}
@@ -24,8 +28,8 @@ spec:
   resources: {cpus: $(vars.cpus), memory: $(vars.memory)}
   ports: [{name: http, servicePort: 9090}]
   volumes: [{name: data, size: $(vars.disk), path: data}]
-  health: {http: {port: http, path: /-/healthy}}
-  readiness: {http: {port: http, path: /-/ready}}
+  health: {command: {command: sh, args: [probe.sh, /-/healthy]}, timeout: 5s}
+  readiness: {command: {command: sh, args: [probe.sh, /-/ready]}, timeout: 5s}
   stop: {grace: 1m}
   # The first start on a node compiles the server.
   update: {minHealthyTime: 1s, progressDeadline: 30m}

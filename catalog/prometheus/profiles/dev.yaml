@@ -11,6 +11,7 @@ spec:
     portName: metrics
     interval: 5s
     retention: 2d
+    retentionSize: 80% of $(vars.disk)
     rules: ""
     config: ""
     replicas: 1

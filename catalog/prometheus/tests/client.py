@@ -5,10 +5,12 @@ import os
 import sys
 import threading
 import time
+from base64 import b64encode
 from http.server import HTTPServer, SimpleHTTPRequestHandler
 from pathlib import Path
+from urllib.error import HTTPError
 from urllib.parse import urlencode
-from urllib.request import ProxyHandler, build_opener
+from urllib.request import ProxyHandler, Request, build_opener
 
 env = os.environ
 
@@ -16,15 +18,27 @@ env = os.environ
 def await_result(query):
     print("waiting for", query, flush=True)
     url = f"http://{env['NAME']}:9090/api/v1/query?{urlencode({'query': query})}"
+    login = b64encode(f"admin:{env['PASSWORD']}".encode()).decode()
+    request = Request(url, headers={"Authorization": f"Basic {login}"})
     while True:
         try:
-            with build_opener(ProxyHandler({})).open(url, timeout=10) as response:
+            with build_opener(ProxyHandler({})).open(request, timeout=10) as response:
                 if result := json.load(response)["data"]["result"]:
                     print(result)
                     return
         except OSError as error:
             print(error, flush=True)
         time.sleep(1)
+
+
+def anonymous(path: str) -> None:
+    try:
+        build_opener(ProxyHandler({})).open(f"http://{env['NAME']}:9090{path}", timeout=10)
+    except HTTPError as error:
+        if error.code == 401:
+            return
+        raise
+    sys.exit("a request without the password was accepted")
 
 
 def export(name):
@@ -37,4 +51,4 @@ def export(name):
     await_result(f"count_over_time(probe_{name}[1h]) >= 5")
 
 
-{"query": await_result, "export": export}[sys.argv[1]](sys.argv[2])
+{"query": await_result, "export": export, "anonymous": anonymous}[sys.argv[1]](sys.argv[2])

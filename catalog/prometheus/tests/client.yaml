@@ -7,6 +7,6 @@ spec:
     command: python3
     args: [client.py]
     dns: cluster
-    env: {NAME: "$(vars.name)"}
+    env: {NAME: "$(vars.name)", PASSWORD: {secretRef: "$(vars.name)-password"}}
     files: [{path: client.py, source: ./client.py}]
   ports: [{name: metrics}]

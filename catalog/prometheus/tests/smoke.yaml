@@ -9,3 +9,8 @@ spec:
   steps:
     - check: [query, "up{job='kelson'} == 1"]
     - check: [export, first]
+    - check: [anonymous, "/api/v1/query?query=up"]
+    # 80% of the volume, in whole mebibytes.
+    - check: [query, "prometheus_tsdb_retention_limit_bytes == 819 * 1024 * 1024"]
+    - rotate: password
+    - check: [query, "up{job='prometheus'} == 1 and timestamp(up) > time() - 1"]
