@@ -132,16 +132,14 @@ fn a_pipeline_keeps_one_comment_with_the_plan_and_fails_where_a_policy_denies() 
     }
 
     let operator = members.token(&["--role", "operator", "--name", "team"]);
-    let anonymous = Cli::new(
-        programs::kelson().unwrap(),
-        Some(members.addresses()),
-        repo.path(),
-    );
-    let mut set = anonymous.command(&["set", "web", "-n", "shop", "spec.instances=3", "--anyway"]);
-    let denied = set.env("KELSON_TOKEN", operator.unwrap()).output().unwrap();
-    let denied = String::from_utf8_lossy(&denied.stderr);
+    let (operator, home) = (operator.unwrap(), tempfile::tempdir().unwrap());
+    let team = cli.with_credentials(home.path().join("team"));
+    team.ok(&["login", members.address(0).unwrap(), "--token", &operator])
+        .unwrap();
+    let set = ["set", "web", "-n", "shop", "spec.instances=3", "--anyway"];
+    let denied = team.run(&set).unwrap();
     assert!(
-        denied.contains(Code::Denied.id()) && denied.contains("admin"),
+        denied.stderr.contains(Code::Denied.id()) && denied.stderr.contains("admin"),
         "{denied}"
     );
 }

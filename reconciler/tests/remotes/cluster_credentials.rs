@@ -104,7 +104,7 @@ async fn credentials_leave_loopback_unencrypted_only_if_they_allow_it() {
     let (commit, forge) = (origin.commit("1"), Forge::start(&origin, "http").await);
     let url = format!("{}/closed/shop", forge.origin);
     // This spelling reaches the same server, but is not recognized as loopback.
-    let remote = url.replace("localhost", "127.1");
+    let remote = url.replace("localhost", "LOCALHOST");
     let entry = [("url", &*remote), ("token", TOKEN), ("insecure", "true")];
     let error = fetch(&origin, &remote, &entry[..2]).await.unwrap_err();
     assert!(error.to_string().contains("sent unencrypted"), "{error}");
