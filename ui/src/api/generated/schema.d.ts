@@ -1980,6 +1980,7 @@ export interface components {
         /** @enum {string} */
         ConfigKind: "receiver" | "git" | "webhook" | "registry" | "log-sink" | "prometheus";
         ConfigReport: {
+            failingReceivers?: components["schemas"]["ReceiverFailure"][];
             items: components["schemas"]["ConfigView"][];
             sinks: components["schemas"]["SinkStatus"][];
             unreachable: string[];
@@ -3169,6 +3170,11 @@ export interface components {
             kind: string;
             loops: components["schemas"]["LoopReport"][];
             ready: boolean;
+        };
+        ReceiverFailure: {
+            error: string;
+            receiver: string;
+            source: string;
         };
         Recommendation: {
             /** Format: uint64 */
@@ -6752,7 +6758,9 @@ export interface operations {
     };
     post_requests: {
         parameters: {
-            query?: never;
+            query?: {
+                anyway?: boolean;
+            };
             header?: never;
             path?: never;
             cookie?: never;
