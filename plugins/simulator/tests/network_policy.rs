@@ -63,7 +63,7 @@ fn service(
 ) -> DesiredObject {
     let spec = json!({
         "run": {"image": "a"},
-        "ports": [{"name": "sql", "containerPort": 5432}],
+        "ports": [{"name": "sql", "containerPort": 5432, "publish": "node"}],
         "placement": {"constraints": [{"attribute": "machine", "like": node}]},
         "network": network,
     });
@@ -413,7 +413,7 @@ fn a_plan_covers_changed_ports_and_ignores_stopped_tasks() {
     let by_name = json!({"allowFrom": [{"workload": "Service/web", "ports": ["pg"]}]});
     for (port, network, expected) in [
         (
-            json!({"name": "sql", "containerPort": 5432, "publish": "cluster"}),
+            json!({"name": "sql", "containerPort": 5432}),
             &open,
             "198.51.100.1",
         ),
