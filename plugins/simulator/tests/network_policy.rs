@@ -63,7 +63,7 @@ fn service(
 ) -> DesiredObject {
     let spec = json!({
         "run": {"image": "a"},
-        "ports": [{"name": "sql", "containerPort": 5432, "publish": "node"}],
+        "ports": [{"name": "sql", "containerPort": 5432}],
         "placement": {"constraints": [{"attribute": "machine", "like": node}]},
         "network": network,
     });
@@ -389,7 +389,9 @@ fn with_port(world: &World, port: &Value, network: &Value) -> DesiredObject {
 fn a_plan_covers_changed_ports_and_ignores_stopped_tasks() {
     let (mut world, open) = (world(), json!({}));
     run(&mut world, "web", "m1", &open);
-    run(&mut world, "db", "m2", &open);
+    let port = json!({"name": "sql", "containerPort": 5432, "publish": "node"});
+    let published = with_port(&world, &port, &open);
+    accept(&mut world, published);
     let (web, db) = (
         task(&world, "Service/web").address.unwrap(),
         task(&world, "Service/db"),
