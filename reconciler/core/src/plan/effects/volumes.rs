@@ -68,9 +68,9 @@ pub(super) fn of_update(
         .cloned()
         .collect();
     let names = listed(&detached)?;
-    let instead = listed(&(&has - &had)).map(|new| format!(", and {new} starts empty"));
+    let instead = listed(&(&has - &had)).map(|new| format!("volume {new} starts empty, and "));
     let instead = instead.unwrap_or_default();
-    let message = format!("tasks of {key} start without the data of volume {names}{instead}");
+    let message = format!("{instead}tasks of {key} start without the data of volume {names}");
     Some(detaches(key, message, owner, detached))
 }
 
