@@ -2,7 +2,7 @@ apiVersion: kelson/v1
 kind: Package
 metadata: {name: etcd}
 spec:
-  version: 2.0.0
+  version: 2.1.0
   description: A strongly consistent key-value store, with mutual TLS, backup and restore.
   homepage: https://etcd.io
   license: Apache-2.0
@@ -14,12 +14,21 @@ spec:
     - before: 2.0.0
       set: {peerCertificates: ""}
       note: The members keep their certificates from the generated CA. To move to workload certificates, see the package's README.
+    - before: 2.1.0
+      # The database may exceed half of `disk`, and a lower quota would stop its writes.
+      set: {quota: 2Gi}
+      note: The backend quota stays at 2Gi. To derive it from `disk`, pass --unset quota.
   options:
     version: {type: string, enum: ["3.4.9", "3.4.16", "3.5.37", "3.6.18"], description: etcd version. Upgrade one minor version at a time.}
     members: {type: integer, enum: [1, 3, 5], description: Number of members.}
     cpus: {type: cpus, description: CPU share of each member.}
     memory: {type: bytes, minimum: 128Mi, description: Memory limit of each member.}
     disk: {type: bytes, description: Size of each member's volume.}
+    quota:
+      type: bytes
+      minimum: 16Mi
+      pattern: "[0-9]+[MG]i"
+      description: Size of the database at which writes fail, in Mi or Gi. Defragmentation needs as much again.
     flags: {type: string, description: "Further flags, separated by spaces. Keep a compaction flag, or the history fills the backend quota."}
     peerCertificates:
       type: string

@@ -14,6 +14,10 @@ peer=https://$MEMBER.$domain:2380
 snapshot_count=200
 peer_pem=member.pem
 [ "$PEER_CERTIFICATES" != workload ] || peer_pem=workload/combined.pem
+mebibytes=${QUOTA%[MG]i}
+[ "$QUOTA" = "${mebibytes}Mi" ] || mebibytes=$((mebibytes * 1024))
+# The last of a repeated flag wins.
+FLAGS="--quota-backend-bytes=$((mebibytes << 20)) $FLAGS"
 
 fail() { echo "$*" >&2 && exit 1; }
 ctl() { etcdctl --cacert ca.crt --cert member.crt --key member.key "$@"; }

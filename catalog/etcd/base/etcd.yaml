@@ -30,6 +30,7 @@ spec:
           env:
             NAME: "$(vars.name)"
             PEER_CERTIFICATES: "$(vars.peerCertificates)"
+            QUOTA: "$(vars.quota)"
             FLAGS: "$(vars.flags)"
           certificate: {path: "$(vars.peerCertificates)"}
           files:

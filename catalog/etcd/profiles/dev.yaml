@@ -10,6 +10,7 @@ spec:
     cpus: 0.1
     memory: 256Mi
     disk: 1Gi
+    quota: 50% of $(vars.disk)
     flags: --auto-compaction-retention=1h
     peerCertificates: workload
     backupStore: ""

@@ -9,6 +9,7 @@ spec:
     - check: [anonymous]
     - check: [write, first]
     - shell: kelson exec "$KELSON_PACKAGE_NAME" -- sh etcd.sh snapshot | grep -ac first/50
+    - shell: kelson exec "$KELSON_PACKAGE_NAME" -- sh etcd.sh ctl endpoint status -w json | grep '"dbSizeQuota":536870912'
     - kill: {workload: "Stateful/$(vars.name)", slot: 0}
     - check: [read, first]
     - upgrade: {members: 3}
