@@ -4,8 +4,8 @@
 //! client certificate, and then check its subject. Each handshake reads the node's files, and so
 //! follows renewals and CA rotations.
 //!
-//! *Caveats*: an agent that has joined no cluster has no certificate. Its streams are in clear text,
-//! like its session with the kernel on loopback.
+//! *Caveats*: an agent that has joined no cluster has no certificate. Its streams are in clear
+//! text, like its session with the kernel on loopback.
 
 use std::io;
 use std::path::{Path, PathBuf};

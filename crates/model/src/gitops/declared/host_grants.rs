@@ -11,9 +11,9 @@ impl Tenancy {
     pub const HOST_ACCESS_HINT: &str =
         "remove it, or set `spec.may.hostAccess: true` where the source is declared";
 
-    /// The fields of a template that it may not set, each as a JSON pointer and a reason. They would
-    /// expose the volumes and secrets of other namespaces, so a source that has every namespace
-    /// needs no grant.
+    /// The fields of a template that it may not set, each as a JSON pointer and a reason. They
+    /// would expose the volumes and secrets of other namespaces, so a source that has every
+    /// namespace needs no grant.
     pub fn host_access_denials(&self, template: &TaskTemplate) -> Vec<(String, String)> {
         let mut chain = self.chain.iter();
         let Some((declaring, _)) =
