@@ -63,7 +63,7 @@ impl Candidate {
         let written = match record.applied.is_none() || record.applied == files.revision() {
             true => Vec::new(),
             false => {
-                // A suspended object takes its change when it resumes, with nothing left to compare.
+                // A suspended object takes its change later, with nothing left to compare.
                 let suspended = plan
                     .report
                     .iter()

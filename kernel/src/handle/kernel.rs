@@ -459,7 +459,7 @@ impl Kernel {
         self.inner.policy_evaluator.get().copied()
     }
 
-    /// The receivers whose last notification failed. The notifier sets them while this member leads.
+    /// The receivers whose last notification failed. The leader's notifier sets them.
     pub fn receiver_failures(&self) -> &watch::Sender<Vec<ReceiverFailure>> {
         &self.inner.receiver_failures
     }

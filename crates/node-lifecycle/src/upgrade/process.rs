@@ -127,7 +127,7 @@ impl RunningBinary {
         })
     }
 
-    /// Forgets the installed binary, and executes the one that was started. Returns only on failure.
+    /// Forgets the installed binary, and executes the started one. Returns only on failure.
     pub(super) fn return_to(&self, started: &StartedBinary) -> Result<()> {
         let record = self.store.read();
         self.store.clear()?;
