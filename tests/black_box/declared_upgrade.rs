@@ -18,7 +18,7 @@ while [ "$1" != cluster ]; do
   read -r children < /proc/$$/task/$$/children
   for child in $children; do grep -qs watch-trial /proc/$child/cmdline && exit 1; done
 done
-echo '{"version": "7.0.0", "supports": {"oldest": 0, "newest": 4}}'
+echo '{"version": "7.0.0", "supports": {"oldest": 0, "newest": NEWEST}}'
 "#;
 
 /// A build without its symbols, which are most of what would be hashed and copied.
@@ -207,7 +207,8 @@ fn upgrade(count: usize, goes_back: bool, newer: Newer) {
         )),
     }
     std::fs::write(on_desk("foreign"), b"\x7fELF for another machine").unwrap();
-    std::fs::write(on_desk("dying"), DYING).unwrap();
+    let newest = kelson_state::version::CLUSTER_VERSION.to_string();
+    std::fs::write(on_desk("dying"), DYING.replace("NEWEST", &newest)).unwrap();
     let offline = Cli::new(&old, None, desk.path());
     let signer = offline.ok(&["cluster", "key", "ours"]).unwrap();
     offline.ok(&["cluster", "key", "theirs"]).unwrap();

@@ -249,6 +249,9 @@ fn what_an_agent_that_is_away_runs_is_replaced_in_time_and_ends_when_it_is_back(
     wait_for("the old task has ended", LONG, || {
         let left = belonging_to(&machines.data(away));
         let left = left.iter().filter(|it| !it.is_kelson("network-proxy"));
+        // The holder of the node's port filter runs as long as the agent.
+        let is_filter = |word: &String| word.starts_with("kelson_ports_");
+        let left = left.filter(|it| !it.command.iter().any(is_filter));
         let left: Vec<_> = left.filter(|it| !it.is_kelson("agent")).collect();
         Ok(if left.is_empty() {
             Look::Found(())

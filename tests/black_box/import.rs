@@ -273,7 +273,11 @@ fn every_kind_of_mount_and_setting_is_valid() -> Result<()> {
         &["hunter2"],
     )?;
     let app = "{id: a, container: {docker: {image: app}, volumes: [{containerPath: v, persistent: {size: 10}}, {hostPath: v, containerPath: /a}, {hostPath: v, containerPath: /b}]}}";
-    expect(&[("in.yaml", app)], &["{volume: v, path: /b}"], &[])?;
+    expect(
+        &[("in.yaml", app)],
+        &["{volume: v, path: /b, copyImage: false}"],
+        &[],
+    )?;
     let pod = "{id: a, volumes: [{name: v}], containers: [{name: a, image: {id: app}, volumeMounts: [{name: v, mountPath: /a}, {name: v, mountPath: /b}]}]}";
     expect(&[("in.yaml", pod)], &["{scratch: v, path: /b}"], &[])
 }

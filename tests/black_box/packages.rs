@@ -301,11 +301,11 @@ fn a_dependency_is_installed_starts_first_and_cannot_be_uninstalled() {
     let it = Fixture::new();
     let gate = it.catalog.path().join("gate");
     let readiness = format!(
-        "  readiness: {{command: {{command: test, args: [-e, {}]}}}}\n  stop:",
+        "readiness: {{command: {{command: test, args: [-e, {}]}}}}",
         gate.display()
     );
     it.catalog
-        .edit("db/base/service.yaml", "  stop:", &readiness)
+        .edit("db/base/service.yaml", "readiness: none", &readiness)
         .unwrap();
     it.repo
         .commit_file("deploy/job.yaml", job("job"), "first")

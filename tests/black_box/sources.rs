@@ -581,8 +581,16 @@ fn a_webhook_brings_a_signed_commit_and_one_that_is_not_signed_is_held() {
     ));
     assert!(plan.contains("accepts only signed commits"), "{plan}");
     let repo = &two.cluster.repo;
-    repo.commit_edit(&file("shop"), "strict", "warn", "only warn")
+    let lax = repo.commit_edit(&file("shop"), "strict", "warn", "only warn");
+    let lax = lax.unwrap();
+    let is_held = |status: &Value| {
+        let mut sources = status["sources"].as_array().into_iter().flatten();
+        sources.any(|it| it["observed"] == *lax && it["held"]["reason"] == "Destructive")
+    };
+    let dev = &two.cluster.dev;
+    dev.wait_until("the loss of verification is held", DEADLINE, is_held)
         .unwrap();
+    two.ok(&format!("confirm {lax}"));
     two.until("it is applied, and warned of", |it| {
         it["applied"] == shop["observed"] && it["errors"][0]["code"] == Code::Unsigned.id()
     });

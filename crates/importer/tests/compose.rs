@@ -119,9 +119,9 @@ fn writable_paths_are_shared_volumes_and_a_database_stays_out_of_git() {
     let conversion = from_files(&files, &[("project/links/more", "../../shared")]);
     assert_eq!(conversion.pending, ["db", "linked"]);
     let expected = [
-        "{sharedVolume: files-media, path: /srv/media}",
+        "{sharedVolume: files-media, path: /srv/media, copyImage: false}",
         "source: files/_project/media, seed: true}",
-        "{sharedVolume: files-media, subPath: public, path: /www, readOnly: true}",
+        "{sharedVolume: files-media, subPath: public, path: /www, readOnly: true, copyImage: false}",
         "source: files/_project/conf}",
         "source: files/_project/media/public, seed: true}",
         "media/thumbs/.gitkeep",

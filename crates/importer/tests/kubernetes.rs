@@ -196,8 +196,8 @@ fn volumes_keep_their_sharing_and_their_permissions() {
         .concat(),
     );
     let expected = [
-        "{sharedVolume: store, subPath: a, path: /a}",
-        "{sharedVolume: store, subPath: b, path: /b}",
+        "{sharedVolume: store, subPath: a, path: /a, copyImage: false}",
+        "{sharedVolume: store, subPath: b, path: /b, copyImage: false}",
         "{scratch: t, path: /t}",
         "size: 3Gi",
         "maxSurge: 0",

@@ -87,7 +87,10 @@ fn namespace(name: &str, network: &Value) -> DesiredObject {
 fn task(world: &World, name: &str) -> Identity {
     let state = &world.cluster.state;
     let mut tasks = state.live_tasks_of(state.objects[&key(name)].workload.unwrap());
-    identity_of(state, tasks.next().unwrap()).unwrap()
+    let why = explain_object(state, world.cluster.memory(), &key(name), world.cluster.now);
+    let task = tasks.next();
+    assert!(task.is_some(), "{name} has no task: {why:?}");
+    identity_of(state, task.unwrap()).unwrap()
 }
 
 #[track_caller]

@@ -306,7 +306,7 @@ fn data_that_a_backup_lacks_or_a_node_has_lost_is_not_replaced() {
 
 #[test]
 fn the_new_forms_need_cluster_version_4() {
-    let world = World::new(Way::Warm, 1);
+    let world = World::at_version(Way::Warm, 1, 3);
     let (run, file) = (
         json!({"image": "app"}),
         json!({"path": "/v/a", "content": ""}),

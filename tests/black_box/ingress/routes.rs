@@ -199,8 +199,8 @@ fn a_protected_path_is_served_only_by_its_pool_and_with_its_password() -> Result
     assert!(get("/admin", "ann:right")?.contains("hello"));
     repo.commit_edit(
         "pool.yaml",
-        "ingress:",
-        "select: {zone: none}, ingress:",
+        "ingress: {}",
+        "select: {zone: none}, ingress: {agents: [agt_1]}",
         "empty the pool",
     )?;
     shows("no Route matches", || get("/admin", "ann:right"))

@@ -63,7 +63,9 @@ fn an_edited_immutable_option_is_named_in_the_plan_and_held_until_confirmed() {
     let outer = "apiVersion: kelson/v1\nkind: Overlay\nmetadata: {name: outer}\n\
                  spec: {deploy: true, bases: [packages/tiny.yaml], vars: {text: third}}\n";
     // A suspension only delays the change, so it does not lift the hold.
-    dev.cli().ok(&["suspend", "Service/tiny"]).unwrap();
+    dev.cli()
+        .ok(&["suspend", "Service/tiny", "--reason", "a test"])
+        .unwrap();
     it.repo.write("kelson/outer.yaml", outer).unwrap();
     it.repo.commit("override the option").unwrap();
     dev.wait_until("it is held again", DEADLINE, |status| {

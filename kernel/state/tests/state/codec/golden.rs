@@ -4,7 +4,6 @@
 
 use std::collections::BTreeMap;
 
-use kelson_state::Records;
 use kelson_state::codec::{
     COMMANDS, Chunk, SnapshotDecoder, TABLES, Table, TableEncoding, chunks, command_form,
     decode_entry, decode_reply, encode_entry, encode_reply,
@@ -124,7 +123,10 @@ fn golden_chunks(release: u32) -> Vec<Chunk> {
             since,
         } = table.form();
         let version = u32::try_from(since.iter().rposition(|it| *it <= release)? + 1).unwrap();
-        let line = &golden[&(name.replace(' ', "-"), version)];
+        // The head holds the cluster version, so a release that keeps its form still needs a line.
+        let name = name.replace(' ', "-");
+        let own = golden.get(&(format!("{name}@{release}"), version));
+        let line = own.unwrap_or_else(|| &golden[&(name, version)]);
         let (rows, bytes) = line.split_once(':').unwrap();
         Some(Chunk {
             table: number,
@@ -157,12 +159,9 @@ fn the_rows_of_each_table_are_read_and_written_as_their_golden_has_them() {
             assert!(chunk.rows > 0, "table {} has no row", chunk.table);
             state.add(chunk).unwrap();
         }
-        let mut records = Records::clone(&state.finish().unwrap());
-        // The head names the version that last changed its encoding, which can be an earlier one.
-        let heads = usize::from(records.cluster_version != release);
-        records.cluster_version = release;
-        let written: Vec<Chunk> = chunks(&records.into()).map(Result::unwrap).collect();
-        assert_eq!(written[heads..], golden[heads..]);
+        let state = state.finish().unwrap();
+        let written: Vec<Chunk> = chunks(&state).map(Result::unwrap).collect();
+        assert_eq!(written, golden);
     }
 }
 

@@ -296,6 +296,7 @@ fn a_reason_is_cut_to_what_is_kept() {
 fn a_fault_is_one_of_the_generation_that_has_it() {
     let birds = from_git("birds", "Flock");
     let mut world = world_with(&[&birds]);
+    world.upload(&birds.component);
     let fail = |generation| {
         Command::FailFramework(FailFramework {
             generation: Some(generation),
