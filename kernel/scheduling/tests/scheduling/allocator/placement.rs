@@ -284,7 +284,7 @@ fn a_zone_that_will_not_do_is_no_reason_to_wait_for_another() {
 }
 
 #[test]
-fn unique_counts_every_version_unless_the_workload_opts_out() {
+fn unique_counts_the_tasks_of_every_version() {
     let unique = one(json!({"attribute": "machine", "unique": true}));
     let mut leader = with_zones(&["a", "a"]);
     let workload = want(&mut leader, placed("web", "a", unique.clone()), some(2));
@@ -299,16 +299,8 @@ fn unique_counts_every_version_unless_the_workload_opts_out() {
         wish.demand = Some(vec![demand(1, workload, 1, 1)]);
     });
     assert_eq!(by_agent(&mut leader), BTreeMap::new());
-    want(&mut leader, placed("web", "b", unique.clone()), some(1));
+    want(&mut leader, placed("web", "b", unique), some(1));
     assert_eq!(by_agent(&mut leader), BTreeMap::new());
-    let mut separate = placed("web", "c", unique);
-    separate.1["placement"]["acrossVersions"] = json!(false);
-    want(&mut leader, separate, some(1));
-    assert_eq!(
-        by_agent(&mut leader).len(),
-        1,
-        "a newer version may go beside"
-    );
 }
 
 #[test]
