@@ -119,6 +119,29 @@ fn a_change_that_detaches_data_is_held() {
 }
 
 #[test]
+fn a_workload_that_stops_mounting_its_data_is_held() {
+    let with = |mounts: &str, volumes: &str| {
+        format!("run: {{image: a, mounts: [{mounts}]}}, volumes: [{volumes}]")
+    };
+    let shared = |fields: &str| with(&format!("{{path: /d, sharedVolume: {fields}}}"), "");
+    let (own, unmounted) = ("{name: a, size: 1Gi, path: /d}", "{name: a, size: 1Gi}");
+    fn app(spec: &str) -> [Object<'_>; 1] {
+        [("App", "db", spec)]
+    }
+    for (before, after) in [
+        (shared("a"), with("", "")),
+        (shared("a"), shared("b")),
+        (with("", own), with("", unmounted)),
+    ] {
+        let text = "no longer mount volume 'a'";
+        assert_held(&app(&before), &app(&after), DetachesData, text);
+    }
+    let moved = with("{volume: a, path: /d}", unmounted);
+    assert_passes(&app(&with("", own)), &app(&moved));
+    assert_passes(&app(&shared("a, readOnly: true")), &app(&with("", "")));
+}
+
+#[test]
 fn a_renamed_workload_does_not_start_empty_while_the_old_one_stays() {
     let protected = [("App", "db, lifecycle: {prune: confirm}", DATA)];
     let (renamed, invalid) = (("App", "base", DATA), ("Ap", "typo", ""));

@@ -67,7 +67,12 @@ pub(super) fn of_update(
         .flat_map(|(template, names)| names.difference(after.get(template).unwrap_or(&has)))
         .cloned()
         .collect();
-    let names = listed(&detached)?;
+    let Some(names) = listed(&detached) else {
+        let [before, after] = specs.map(|spec| mounted(&key.kind, spec, kinds));
+        let names = listed(&(&before - &after))?;
+        let message = format!("tasks of {key} no longer mount volume {names}");
+        return Some(Effect::new(EffectKind::DetachesData, key, message));
+    };
     let instead = listed(&(&has - &had)).map(|new| format!("volume {new} starts empty, and "));
     let instead = instead.unwrap_or_default();
     let message = format!("{instead}tasks of {key} start without the data of volume {names}");
@@ -186,6 +191,20 @@ fn by_template(kind: &str, spec: &Value, kinds: &Kinds) -> BTreeMap<String, BTre
         all.entry(name).or_default().extend(names);
     }
     all
+}
+
+/// The volumes that a specification mounts: its own, and the Volumes that it writes to.
+fn mounted(kind: &str, spec: &Value, kinds: &Kinds) -> BTreeSet<String> {
+    let mut names = BTreeSet::new();
+    for template in kinds.task_templates(kind, spec) {
+        let own = template.volumes.iter().filter(|it| !it.path.is_empty());
+        names.extend(own.map(|it| it.name.clone()));
+        for mount in template.runs().flat_map(|run| &run.mounts) {
+            names.extend(mount.volume.clone());
+            names.extend(mount.shared_volume.clone().filter(|_| !mount.read_only));
+        }
+    }
+    names
 }
 
 fn all_names(by_template: &BTreeMap<String, BTreeSet<String>>) -> BTreeSet<String> {
