@@ -397,6 +397,20 @@ fn what_recent_revisions_took_away_counts_with_what_this_one_does() {
 }
 
 #[test]
+fn a_rename_is_not_summed_with_recent_deletions() {
+    let observed = accepted_all(&services(&["a"]));
+    let (newest, applied) = (revision('b'), revision('a'));
+    let context = PlanContext {
+        source: "dev",
+        revision: Some(&newest),
+        applied: Some(&applied),
+        recently_pruned: 5,
+        ..PlanContext::default()
+    };
+    assert!(!plan(&services(&["b"]), &observed, context).is_blocked);
+}
+
+#[test]
 fn the_last_object_of_one_may_go() {
     let observed = accepted_all(&services(&["a"]));
     let plan = plan_of(&load_commit(&[]), &observed);

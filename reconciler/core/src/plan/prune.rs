@@ -1,7 +1,7 @@
 //! Plans pruning: an object without a manifest is deleted or kept. `guard` decides which
 //! deletions wait for confirmation.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use kelson_model::declared::{self, Tenancy, declares_source};
 use kelson_model::object::{ObjectKey, PrunePolicy};
@@ -168,12 +168,21 @@ pub(super) fn prune<'a>(
             ));
         }
     }
+    // A rename leaves as many objects as before, so it is no step of a gradual deletion.
+    let mut net: BTreeMap<&str, isize> = BTreeMap::new();
+    for live in deleted.iter().filter(is_lost) {
+        *net.entry(&live.key.kind).or_default() -= 1;
+    }
+    for step in plan.steps.iter().filter(|it| it.kind == StepKind::Create) {
+        *net.entry(&step.object.kind).or_default() += 1;
+    }
+    let shrinks = net.values().any(|it| *it < 0);
     let counts = PruneCounts {
         existing: compared.owned,
         wanted: compared.owned - unwanted.len(),
         prunable: auto_prunable,
         pruned: deleted.iter().filter(is_lost).count(),
-        recent: context.recently_pruned,
+        recent: if shrinks { context.recently_pruned } else { 0 },
     };
     let is_empty_revision = loaded.objects.is_empty() && loaded.waiting.is_empty();
     let lost = unwanted.iter().filter(is_lost).copied();
