@@ -1,20 +1,28 @@
 //! Closes the ports that tasks bind in the host's network to hosts outside the cluster.
 //!
 //! The table covers IPv6 too, because many programs bind `::` when they are told no address.
+//!
+//! A table outlives its agent, for the sake of running tasks. If the agent and the table's twin are
+//! killed for good, the next filter on the host deletes it, or those ports would stay closed.
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
 use std::path::Path;
+use std::time::{Duration, Instant};
 
 use serde::{Deserialize, Serialize};
 
 use crate::container_table::agent_id;
 use crate::error::NetworkError;
+use crate::firewall;
 use crate::nfnetlink::Family;
-use crate::ruleset::{Integrity, Ruleset};
+use crate::ruleset::{Integrity, Ruleset, table_names};
 use crate::subnet::INTERFACE;
 
 const BACKLOG: usize = 4 << 20;
+const PREFIX: &str = "kelson_ports_";
+/// How long a table must lack its twin to be an orphan. A new table precedes its twin.
+const ORPHAN_AGE: Duration = Duration::from_secs(3);
 
 /// A port in the host's network.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -36,6 +44,8 @@ pub struct PortFilter {
     rules: Ruleset,
     /// `None` if the table must be rebuilt.
     applied: Option<BTreeSet<Element>>,
+    /// The other tables that had no twin at the start, until they are checked again.
+    suspects: Option<(Instant, BTreeSet<String>)>,
 }
 
 impl PortFilter {
@@ -45,6 +55,7 @@ impl PortFilter {
         let rules = Ruleset::watch(&table, BACKLOG)?.in_family(Family::Inet);
         Ok(Self {
             rules: rules.persistent(data_dir),
+            suspects: Some((Instant::now(), without_twin(&table))),
             table,
             applied: None,
         })
@@ -88,7 +99,22 @@ impl PortFilter {
                 .replace(&(define(table) + &change("add", &wanted)))?,
         }
         self.applied = Some(wanted);
+        self.delete_orphans();
         Ok(())
+    }
+
+    fn delete_orphans(&mut self) {
+        let Some((_, suspects)) = self.suspects.take_if(|it| it.0.elapsed() >= ORPHAN_AGE) else {
+            return;
+        };
+        let orphans = &suspects & &without_twin(&self.table);
+        // Adding first tolerates another agent that has just deleted it.
+        let delete = |it: &String| format!("add table inet {it}\ndelete table inet {it}\n");
+        if !orphans.is_empty()
+            && let Err(error) = firewall::apply(&String::from_iter(orphans.iter().map(delete)))
+        {
+            tracing::warn!(%error, "cannot delete the port filters that other agents have left");
+        }
     }
 }
 
@@ -115,6 +141,16 @@ fn define(table: &str) -> String {
     )
 }
 
+/// The filters of other agents that have no twin, whose name would extend theirs.
+fn without_twin(own: &str) -> BTreeSet<String> {
+    let mut all = table_names(Family::Inet).unwrap_or_default();
+    all.retain(|it| it.starts_with(PREFIX) && it != own);
+    let (mut alone, twins): (BTreeSet<_>, BTreeSet<_>) =
+        all.into_iter().partition(|it| it.len() == own.len());
+    alone.retain(|name| !twins.iter().any(|it| it.starts_with(name)));
+    alone
+}
+
 fn table_name(data_dir: &Path) -> String {
-    format!("kelson_ports_{:08x}", agent_id(data_dir))
+    format!("{PREFIX}{:08x}", agent_id(data_dir))
 }

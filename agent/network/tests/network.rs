@@ -10,8 +10,9 @@ use std::process::Command;
 use std::time::Duration;
 
 use kelson_agent_network::{
-    HostFirewall, Network, NetworkError, PortMapping, PortScope, Published, Ruleset, Sandbox,
-    Subnet, cluster_nsswitch_conf, cluster_resolv_conf, lists_twin, release_orphaned_ports,
+    HostFirewall, Network, NetworkError, PortFilter, PortMapping, PortScope, Published, Ruleset,
+    Sandbox, Subnet, cluster_nsswitch_conf, cluster_resolv_conf, lists_twin,
+    release_orphaned_ports,
 };
 use kelson_testkit::{Look, containers, wait_for};
 
@@ -326,4 +327,30 @@ fn accept_rules_open_a_dropping_firewall_and_leave_other_rules_alone() {
     assert!(apply(&["198.51.100.0/24"]) && !sh("iptables -S").contains("192.0.2.0"));
     assert!(!apply(&[]));
     assert_eq!(sh("iptables -S"), foreign);
+}
+
+#[test]
+fn the_port_filter_of_a_killed_agent_is_deleted_and_that_of_a_running_one_stays() {
+    if !containers::enter() {
+        return;
+    }
+    let tables = || sh("nft list tables");
+    let [running, next] = ["running", "next"].map(Path::new);
+    let mut first = PortFilter::new(running).unwrap();
+    first.apply(&[], std::iter::empty()).unwrap();
+    let of_first = tables();
+    sh("nft add table inet kelson_ports_00000000");
+    let mut second = PortFilter::new(next).unwrap();
+    wait_for("the orphan is deleted", DEADLINE, || {
+        second.apply(&[], std::iter::empty())?;
+        Ok(match tables() {
+            left if left.contains("kelson_ports_00000000") => Look::NotYet(left),
+            _ => Look::Found(()),
+        })
+    })
+    .unwrap();
+    let left = tables();
+    assert!(of_first.lines().all(|it| left.contains(it)), "{left}");
+    PortFilter::remove(running).unwrap();
+    PortFilter::remove(next).unwrap();
 }
