@@ -133,12 +133,13 @@ fn damaged_goldens_are_refused_or_read_without_panic_and_within_bounds() {
     }
 }
 
-/// Reads `NAME VERSION ROWS:BYTES`.
+/// Reads `NAME[@RELEASE] VERSION ROWS:BYTES`.
 fn chunk(line: &str) -> Chunk {
     let (head, bytes) = line.rsplit_once(':').unwrap();
     let parts: Vec<&str> = head.split(' ').collect();
     let mut forms = TABLES.iter().map(|table| table.form());
-    let form = forms.find(|form| form.name.replace(' ', "-") == parts[0]);
+    let name = parts[0].split('@').next().unwrap();
+    let form = forms.find(|form| form.name.replace(' ', "-") == name);
     Chunk {
         table: form.unwrap().number,
         version: parts[1].parse().unwrap(),
