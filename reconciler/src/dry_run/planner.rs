@@ -214,7 +214,7 @@ impl Planner<'_> {
     /// The request for the kernel's preview of task starts and stops; `None` if none can be shown.
     pub fn preview_request(&self, draft: &Draft) -> Option<PlanRequest> {
         let Draft { plan, desired, .. } = draft;
-        // Whoever approves or confirms a deliberate change needs to see what it does to tasks.
+        // An approver needs to see what a deliberate change does to tasks.
         let is_deliberate = |reason: &HoldReason| {
             reason.is_intentional()
                 || matches!(
