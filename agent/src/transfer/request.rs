@@ -95,7 +95,10 @@ pub(crate) async fn serve(supervisor: &Supervisor, stream: &Stream) -> Outcome {
             })?;
             (label, Some((access, backup)))
         }
-        TransferOrder::Pair { .. } | TransferOrder::Pass { .. } => {
+        TransferOrder::Pair { .. }
+        | TransferOrder::Pass { .. }
+        | TransferOrder::CreateEmpty(_)
+        | TransferOrder::Load { .. } => {
             return Err(StreamError::failed("the first order names no volume"));
         }
     };

@@ -1,6 +1,6 @@
 //! The tags of snapshots. They are a stored format: they let any cluster list and restore backups.
 
-use kelson_model::backup_status::{Backup, BackupMethod};
+use kelson_model::backup_status::{Backup, BackupMethod, BackupRun};
 use kelson_model::object::{ObjectKey, is_valid_name};
 use kelson_model::quantity::Bytes;
 use kelson_model::time::rfc3339;
@@ -71,7 +71,18 @@ pub(crate) fn backup_of(snapshot: &Value, access: &Access) -> Option<Backup> {
     let (kind, name) = tag("object")?
         .split_once('/')
         .filter(|it| is_valid_name(it.1))?;
+    let run = tag("run").and_then(|it| {
+        let (id, volumes) = it.split_once('/')?;
+        Some(BackupRun {
+            id: id.to_owned(),
+            volumes: volumes.parse().ok()?,
+        })
+    });
+    let path = snapshot.pointer("/paths/0").and_then(Value::as_str);
+    let file = path.filter(|_| tag("method") == Some(BackupMethod::Dump.as_str()));
     Some(Backup {
+        file: file.and_then(|it| it.rsplit('/').next()).map(str::to_owned),
+        run,
         id: snapshot.get("id")?.as_str()?.to_owned(),
         time: rfc3339::deserialize(snapshot.get("time")?).ok()?,
         cluster: tag("cluster")?.to_owned(),

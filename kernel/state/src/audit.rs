@@ -140,7 +140,7 @@ impl Command {
                 }
                 RecordAudit::ShowSecret(secret) => secret.to_string(),
                 RecordAudit::CreateKey(key) | RecordAudit::DropKey(key) => key.clone(),
-                RecordAudit::ReadLogs(object) => object.to_string(),
+                RecordAudit::ReadLogs(object) | RecordAudit::ReadDump(object) => object.to_string(),
                 RecordAudit::ReadUsage(namespace) => format!("tasks{}", in_namespace(namespace)),
             },
             #[cfg(feature = "next")]

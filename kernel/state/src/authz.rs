@@ -589,6 +589,9 @@ impl Command {
                     .clone()
                     .map_or(AccessScope::ClusterWide, AccessScope::In),
             ),
+            Self::RecordAudit(RecordAudit::ReadDump(object)) => {
+                (Role::Operator, AccessScope::In(object.namespace.clone()))
+            }
             Self::RecordAudit(RecordAudit::ShowSecret(secret)) => {
                 (Role::Admin, AccessScope::In(secret.namespace.clone()))
             }

@@ -24,7 +24,7 @@ pub enum Readiness {
     Ready,
     /// It was ready when its agent became unreachable. Tasks and the proxy outlive their agent.
     Presumed,
-    /// It is ready, but its scheduler holds traffic back from its generation.
+    /// It is ready, but its scheduler holds traffic back, or a restore is loading its data.
     Standby,
     /// Its process has not started.
     Starting,
@@ -45,6 +45,9 @@ impl Readiness {
         }
         match (Self::ignoring_group(state, task)?, main_of(state, task)) {
             (Self::Ready | Self::Presumed, _) if is_on_standby(state, task) => Some(Self::Standby),
+            (Self::Ready | Self::Presumed, main) if state.is_loading(main.unwrap_or(task)) => {
+                Some(Self::Standby)
+            }
             (Self::Ready | Self::Presumed, Some(main)) => Self::ignoring_group(state, main),
             (own, _) => Some(own),
         }

@@ -1,6 +1,6 @@
 //! Adapts members whose volumes were restored from a backup.
 //!
-//! *Guarantees*: no `once` task runs on restored data, and no empty member becomes its primary.
+//! *Guarantees*: no `once` task runs on restored data, and no emptied member becomes its primary.
 
 use serde::Deserialize;
 
@@ -18,6 +18,12 @@ struct Note {
     slots: Vec<u32>,
     #[serde(default)]
     emptied: Vec<u32>,
+    /// Those of `slots` that start on an empty volume, into which a dump is then loaded.
+    #[serde(default)]
+    uninitialized: Vec<u32>,
+    /// The primaries from before a restore that has been undone.
+    #[serde(default)]
+    primaries: Vec<u32>,
 }
 
 impl ReconcilePass<'_, '_, '_> {
@@ -40,8 +46,10 @@ impl ReconcilePass<'_, '_, '_> {
                 !note.emptied.contains(slot)
                     && ledger.members.get(slot).is_some_and(|it| it.has_data)
             };
-            let kept = lead
-                .primary
+            let former = note.primaries.iter().find(|it| slots.contains(it));
+            let kept = former
+                .copied()
+                .or(lead.primary)
                 .filter(|it| note.slots.contains(it) || has_data(it));
             if note
                 .slots
@@ -71,6 +79,7 @@ impl ReconcilePass<'_, '_, '_> {
                 let record = member.tasks.entry(task.name.clone()).or_default();
                 record.failed = None;
                 match task.goal {
+                    Goal::Once if note.uninitialized.contains(slot) => record.reached = None,
                     Goal::Once => record.reached = Some(task.listed.content),
                     // The effect of a `finish` task, such as a new password, may be younger than
                     // the backup. It must wait until the server has loaded the data.

@@ -52,6 +52,9 @@ pub(super) struct Restore {
     /// Agent ID or unique name [default: the current one, or an eligible one]
     #[arg(long, value_name = "AGENT")]
     to: Option<String>,
+    /// Leave the dependencies of a package instance as they are
+    #[arg(long, conflicts_with_all = ["all", "empty"])]
+    without_dependencies: bool,
     /// Restore nothing, and let the volumes that wait for a restore start empty
     #[arg(long, conflicts_with_all = ["all", "backup", "from", "from_namespace", "store", "slot", "volume", "to"])]
     empty: bool,
@@ -105,6 +108,7 @@ impl Restore {
             volume: self.volume.clone(),
             to: agent_id(client, self.to.as_deref()).await?,
             only_missing: self.all,
+            without_dependencies: self.without_dependencies,
         };
         let _progress = Progress::start("Reading the store");
         let path = format!(

@@ -11,6 +11,8 @@ use crate::spec::Spec;
 pub const BACKUP_STORE: &str = "BackupStore";
 /// The cluster version that adds backups.
 pub const BACKUPS_SINCE: u32 = 4;
+/// The cluster version that loads dumps, masks data and treats volumes as units.
+pub const LOADS_SINCE: u32 = 5;
 /// The path of `backup` in the registry of template fields.
 pub const TEMPLATE_FIELD: &str = "volumes.*.backup";
 
@@ -54,6 +56,9 @@ pub struct BackupSpec {
     /// Produces the backup in place of the volume's files.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub dump: Option<Dump>,
+    /// Removes sensitive data after a restore into another namespace.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub mask: Option<BackupHook>,
     /// The role of the one member that stands for a replicated group.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub role: Option<String>,
@@ -101,12 +106,19 @@ pub struct BackupHook {
 
 /// A command whose standard output is the backup.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
 pub struct Dump {
     /// The command.
     #[serde(flatten)]
     pub run: BackupHook,
-    /// The name of the output in the backup, and in a restored volume.
+    /// The name of the output in the backup.
     pub file: String,
+    /// Reads the dump from its standard input, in a task that has started on an empty volume.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub load: Option<BackupHook>,
+    /// Whether the workload loads `file` from its volume when it starts.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub load_at_start: Option<bool>,
 }
 
 /// How many backups are kept: the newest ones, and the newest of as many periods that have one.

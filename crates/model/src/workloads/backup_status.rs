@@ -70,6 +70,21 @@ pub struct Backup {
     /// Whether this cluster took it after the last backup that it has verified.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub unverified: bool,
+    /// The name of the dump, if it is one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub file: Option<String>,
+    /// Present if it was taken together with backups of the task's other volumes.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub run: Option<BackupRun>,
+}
+
+/// The backups of one task's volumes that were taken between one `before` and its `after`.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
+pub struct BackupRun {
+    /// Unique among the runs of a slot.
+    pub id: String,
+    /// The number of its backups.
+    pub volumes: usize,
 }
 
 impl Backup {

@@ -103,8 +103,9 @@ impl<'a> TemplateReader<'a> {
             };
             let used = self.used(spec, &place).into_iter();
             // Agents never see `backup`, and a constraint for it would replace the tasks.
-            let known = used
-                .filter(|it| it.since <= self.version && it.path != backup_spec::TEMPLATE_FIELD);
+            let known = used.filter(|it| {
+                it.since <= self.version && !it.path.starts_with(backup_spec::TEMPLATE_FIELD)
+            });
             let driver = template.as_ref().ok().and_then(Capability::for_driver);
             let resolver = template.as_ref().ok().and_then(Capability::for_resolver);
             let network = template.as_ref().ok().and_then(Capability::for_network);

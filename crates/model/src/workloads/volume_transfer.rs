@@ -4,10 +4,11 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
+use crate::backup_spec::BackupHook;
 use crate::backup_status::Backup;
-use crate::id::{AgentId, VolumeId};
+use crate::id::{AgentId, TaskId, VolumeId};
 use crate::object::{Namespace, ObjectKey};
-use crate::quantity::Bytes;
+use crate::quantity::{Bytes, Millis};
 use crate::volume::VolumeLabel;
 
 /// Starts or ends a transfer. The index in the answer identifies a new one.
@@ -52,6 +53,33 @@ pub struct RestoreVolumes {
     pub emptied: Vec<u32>,
     /// Whether the request is refused if one of `volumes` has data.
     pub only_missing: bool,
+    /// The object's own dependencies, whose volumes switch together with these.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub dependencies: Vec<RestoredObject>,
+}
+
+impl RestoreVolumes {
+    /// The objects that get data: the named one, and then its dependencies.
+    pub fn objects(&self) -> Vec<RestoredObject> {
+        let own = RestoredObject {
+            object: self.object.clone(),
+            volumes: self.volumes.clone(),
+            emptied: self.emptied.clone(),
+        };
+        Vec::from_iter([own].into_iter().chain(self.dependencies.iter().cloned()))
+    }
+}
+
+/// One object of a restore.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+pub struct RestoredObject {
+    /// Its key.
+    pub object: ObjectKey,
+    /// The volumes to fill.
+    pub volumes: Vec<RestoredVolume>,
+    /// The slots whose other volumes are replaced by empty ones.
+    pub emptied: Vec<u32>,
 }
 
 /// One volume of a restore.
@@ -66,6 +94,45 @@ pub struct RestoredVolume {
     pub store: String,
     /// The backup's full ID.
     pub backup: String,
+    /// What the backup is of. Without it, its files are restored and no command runs.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub origin: Option<BackupOrigin>,
+}
+
+/// What decides the commands that the restore of a backup runs.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+pub struct BackupOrigin {
+    /// The object that was backed up.
+    pub object: ObjectKey,
+    /// The name of its volume.
+    pub volume: String,
+    /// The name of the dump, if the backup is one.
+    pub dump: Option<String>,
+}
+
+impl From<&Backup> for BackupOrigin {
+    fn from(backup: &Backup) -> Self {
+        Self {
+            object: backup.object.clone(),
+            volume: backup.volume.clone(),
+            dump: backup.file.clone(),
+        }
+    }
+}
+
+/// The commands that complete the restore of a volume, inside its task.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct RestoreCommands {
+    /// Reads the dump. The volume then starts empty.
+    pub load: Option<BackupHook>,
+    /// Run after it, in order.
+    pub masks: Vec<BackupHook>,
+    /// For a Volume: `KIND/NAME` of the workload that runs them.
+    pub workload: Option<String>,
+    /// The limit of each.
+    pub timeout: Millis,
 }
 
 /// Selects the backups of a restore. The default is the newest of each volume.
@@ -90,6 +157,9 @@ pub struct RestoreQuery {
     pub to: Option<AgentId>,
     /// Whether to leave out volumes that have data.
     pub only_missing: bool,
+    /// Whether to leave out the object's own dependencies.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub without_dependencies: bool,
 }
 
 /// What a restore would do.
@@ -98,7 +168,7 @@ pub struct RestoreQuery {
 pub struct RestorePreview {
     /// The request to submit, unless it has no volumes.
     pub request: RestoreVolumes,
-    /// The backup of each of its volumes.
+    /// The backup of each of its volumes, and then of those of its dependencies.
     pub backups: Vec<Backup>,
     /// The agent of each of its volumes.
     pub agents: Vec<String>,
@@ -106,6 +176,9 @@ pub struct RestorePreview {
     pub replaced: Vec<String>,
     /// The tasks that stop.
     pub stopped: Vec<String>,
+    /// What happens to dumps, and which masks run.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub steps: Vec<String>,
 }
 
 /// How far a transfer is. It never returns to an earlier phase.
@@ -116,6 +189,10 @@ pub enum TransferPhase {
     Copying,
     /// The tasks stop, and a move copies the final difference.
     Switching,
+    /// The tasks run on the new volumes without traffic, while dumps are loaded and masks run.
+    Loading,
+    /// That has failed, and the tasks stop to return to the old volumes.
+    Reverting,
     /// The new volumes are in use.
     Complete,
     /// The old volumes are in use, and the new ones are deleted.
@@ -128,9 +205,16 @@ impl TransferPhase {
         match self {
             Self::Copying => "copying",
             Self::Switching => "switching",
+            Self::Loading => "loading",
+            Self::Reverting => "reverting",
             Self::Complete => "complete",
             Self::Failed => "failed",
         }
+    }
+
+    /// Whether the new volumes are mounted, but no client may see them.
+    pub fn is_provisional(self) -> bool {
+        matches!(self, Self::Loading | Self::Reverting)
     }
 
     /// Whether it is complete or has failed.
@@ -199,6 +283,21 @@ pub enum TransferOrder {
     Restore {
         /// The new volume.
         label: VolumeLabel,
+        /// The repository and its keys.
+        access: Value,
+        /// The backup.
+        backup: Box<Backup>,
+    },
+    /// Only message: create a volume without content.
+    CreateEmpty(VolumeLabel),
+    /// Only message: run the commands of a restored volume, unless that has been started before.
+    Load {
+        /// The new volume.
+        volume: VolumeId,
+        /// The task that mounts it.
+        task: TaskId,
+        /// The commands.
+        commands: Box<RestoreCommands>,
         /// The repository and its keys.
         access: Value,
         /// The backup.

@@ -155,6 +155,7 @@ pub(crate) async fn preview(
             name: name.clone(),
             store: it.store.clone(),
             backup: it.id.clone(),
+            origin: None,
         });
         let request = RestoreVolumes {
             emptied: emptied(&state, &key, &selection),
@@ -163,6 +164,7 @@ pub(crate) async fn preview(
             to: query.to,
             volumes: volumes.collect(),
             only_missing: query.only_missing,
+            dependencies: Vec::new(),
         };
         let mut preview = RestorePreview {
             request,
@@ -170,6 +172,7 @@ pub(crate) async fn preview(
             agents: Vec::new(),
             replaced: Vec::new(),
             stopped: Vec::new(),
+            steps: Vec::new(),
         };
         if !preview.backups.is_empty() {
             rehearse(&kernel, state, &mut preview)?;

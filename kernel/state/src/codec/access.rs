@@ -191,6 +191,10 @@ impl Form for RecordAudit {
                 to.number(7);
                 object.put(to);
             }
+            Self::ReadDump(object) => {
+                to.number(10);
+                object.put(to);
+            }
             Self::ReadUsage(namespace) => {
                 to.number(8);
                 namespace.put(to);
@@ -212,6 +216,7 @@ impl Form for RecordAudit {
             7 => Self::ReadLogs(Form::take(from)?),
             8 => Self::ReadUsage(Form::take(from)?),
             9 => Self::ExportKeys,
+            10 => Self::ReadDump(Form::take(from)?),
             number => {
                 let what = "deed";
                 return Err(CodecError::Unknown { what, number });

@@ -137,7 +137,7 @@ commands! {
     108 RecordAlerts "recordAlerts" &[4];
     109 ChangeUpgrade "changeUpgrade" SECOND;
     110 AdvanceUpgrade "advanceUpgrade" SECOND;
-    120 ChangeVolumes "changeVolumes" &[4];
+    120 ChangeVolumes "changeVolumes" &[4, 5];
     121 AdvanceVolumes "advanceVolumes" &[4];
     130 CreateBackup "createBackup" &[4];
     131 RecordBackups "recordBackups" &[4];

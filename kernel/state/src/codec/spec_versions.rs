@@ -4,7 +4,7 @@
 //! ignore such a field or fail to parse the template, and its state would diverge.
 
 use kelson_model::autoscale::AUTOSCALE_SINCE;
-use kelson_model::backup_spec::BACKUPS_SINCE;
+use kelson_model::backup_spec::{BACKUPS_SINCE, LOADS_SINCE};
 use kelson_model::capability::Capability;
 use kelson_model::cluster::CLUSTER;
 use kelson_model::code::Code;
@@ -18,6 +18,7 @@ use kelson_model::route::{EXTENDED_SINCE, ROUTES_SINCE, RouteSpec};
 use kelson_model::task_network::TASK_NETWORK_SINCE;
 use kelson_model::task_security::SECURITY_SINCE;
 use kelson_model::volume::SHARED_VOLUMES_SINCE;
+use kelson_model::volume_transfer::ChangeVolumes;
 use serde_json::Value;
 
 use super::template_fields::newer_field;
@@ -48,6 +49,19 @@ pub(super) fn check_spec_fields(command: &Command, state: &State) -> Result<(), 
     }
     if let Command::RecordAudit(action @ RecordAudit::ExportKeys) = command {
         return require(state, RecordAudit::EXPORT_SINCE, action.name());
+    }
+    if let Command::RecordAudit(action @ RecordAudit::ReadDump(_)) = command {
+        return require(state, LOADS_SINCE, action.name());
+    }
+    if let Command::ChangeVolumes(ChangeVolumes::Restore(request)) = command
+        && (!request.dependencies.is_empty()
+            || request.volumes.iter().any(|it| it.origin.is_some()))
+    {
+        return require(
+            state,
+            LOADS_SINCE,
+            "a restore with commands or dependencies",
+        );
     }
     if matches!(command, Command::SetField(set) if set.is_revert()) {
         return require(state, SINCE, "'drift revert'");
@@ -89,6 +103,15 @@ fn check(state: &State, key: &ObjectKey, spec: &Value) -> Result<(), Refusal> {
     }
     if state.is_shared_volume(key) && spec.get("size").is_some() {
         require(state, SHARED_VOLUMES_SINCE, &format!("'kind' of {key}"))?;
+    }
+    for field in [
+        "/backup/dump/load",
+        "/backup/dump/loadAtStart",
+        "/backup/mask",
+    ] {
+        if state.is_shared_volume(key) && spec.pointer(field).is_some() {
+            require(state, LOADS_SINCE, &format!("'{field}' of {key}"))?;
+        }
     }
     if state.is_backup_store(key) && spec.pointer("/password/secretRef").is_some() {
         require(state, BACKUPS_SINCE, &format!("'kind' of {key}"))?;

@@ -140,7 +140,7 @@ tables! {
     /// Persistent volumes.
     70 Volumes "volumes" &[2, 3, 4];
     /// Moves and restores of volumes.
-    71 Transfers "volume transfers" &[4];
+    71 Transfers "volume transfers" &[4, 5];
     /// Service names and their virtual IPs.
     72 Services "services" &[3, 4];
     /// The virtual IP allocator.

@@ -5,6 +5,7 @@ mod eviction;
 mod failures;
 mod frameworks;
 mod launch;
+pub(crate) mod loads;
 mod lost_tasks;
 mod node_health;
 mod objects;

@@ -2,7 +2,7 @@
 //!
 //! *Flow*: agents fill standby volumes while the tasks run. `stop` freezes the slots and stops
 //! their tasks. Once those have exited and the standby volumes are durable, `switch` makes them
-//! current. `fail` deletes them instead.
+//! current. `fail` deletes them instead. A restore with commands continues in `loads.rs`.
 //!
 //! *Guarantees*: no task mounts a standby volume, or starts in a frozen slot. A slot stays frozen
 //! until the transfer ends, so a final copy is never stale. All volumes switch in one entry.
@@ -10,13 +10,13 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use kelson_model::id::AgentId;
+use kelson_model::id::{AgentId, VolumeId};
 use kelson_model::object::ObjectKey;
 use kelson_model::task::StopReason;
 use kelson_model::volume::{VolumeRole, VolumeState};
 use kelson_model::volume_transfer::TransferPhase;
 
-use super::{grow_volumes, mark_lost, order_stop};
+use super::{grow_volumes, loads, mark_lost, order_stop};
 use crate::context::Context;
 use crate::placement::{Relocation, companions, resolve_count_or_percent};
 use crate::record::{SlotKey, Transfer, TransferSource, Volume};
@@ -111,10 +111,11 @@ fn check(state: &State, transfer: &Transfer) -> Result<(), String> {
 
 /// Freezes the slots and stops their tasks. It can be repeated.
 pub(crate) fn stop(state: &mut State, context: &Context, transfer: &Transfer) {
-    if disruption(state, transfer).is_some() {
+    if transfer.phase.is_provisional() || disruption(state, transfer).is_some() {
         return;
     }
     let switching = Transfer {
+        primaries: loads::primaries(state, transfer),
         phase: TransferPhase::Switching,
         stopped: transfer.stopped.or(Some(context.wall)),
         message: String::new(),
@@ -124,6 +125,10 @@ pub(crate) fn stop(state: &mut State, context: &Context, transfer: &Transfer) {
         return fail(state, context, transfer, &why);
     }
     state.put_transfer(switching);
+    stop_tasks(state, context, transfer);
+}
+
+pub(super) fn stop_tasks(state: &mut State, context: &Context, transfer: &Transfer) {
     let tasks = state.tasks_of_slots(&transfer.slots).into_iter();
     for (task, agent) in Vec::from_iter(tasks.map(|it| (it.id(), it.agent()))) {
         if state.is_agent_ready(agent) {
@@ -149,7 +154,7 @@ pub(crate) fn switch(state: &mut State, context: &Context, transfer: &Transfer) 
     if let Err(why) = check(state, transfer) {
         return fail(state, context, transfer, &why);
     }
-    let (replaced, mut changes) = (state.replaced_by(transfer), Vec::new());
+    let replaced = state.replaced_by(transfer);
     for part in &transfer.parts {
         let Some(mut new) = state.volumes.get(&part.volume).map(|it| Volume::clone(it)) else {
             continue;
@@ -164,19 +169,13 @@ pub(crate) fn switch(state: &mut State, context: &Context, transfer: &Transfer) 
                 (new.orphaned, new.note) = (old.orphaned, old.note.clone());
             }
         }
-        changes.push(match &part.source {
-            TransferSource::Volume(old) => format!("{old} is now {} on {}", new.id, new.agent),
-            TransferSource::Replaced(id) => format!("{id} is in use again"),
-            TransferSource::Backup(_, id) => {
-                format!("backup {id:.8} is now {} on {}", new.id, new.agent)
-            }
-        });
         state.put_volume(Volume {
             state: VolumeState::Ready,
             role: VolumeRole::Current,
             ..new
         });
     }
+    let kept = Vec::from_iter(replaced.iter().filter(|it| !it.is_held()).map(|it| it.id));
     for old in replaced {
         let orphan = Volume {
             role: VolumeRole::Replaced,
@@ -190,7 +189,6 @@ pub(crate) fn switch(state: &mut State, context: &Context, transfer: &Transfer) 
         } else if transfer.is_move() {
             delete(state, orphan);
         } else {
-            changes.push(format!("{} is kept as an orphan", old.id));
             state.put_volume(orphan);
         }
     }
@@ -200,6 +198,34 @@ pub(crate) fn switch(state: &mut State, context: &Context, transfer: &Transfer) 
     if !transfer.is_move() {
         state.note_restored_volumes(transfer, context.index);
     }
+    if transfer.has_commands() {
+        return state.put_transfer(Transfer {
+            phase: TransferPhase::Loading,
+            message: String::new(),
+            replaced: kept,
+            ..transfer.clone()
+        });
+    }
+    complete(state, context, transfer, &kept);
+}
+
+/// Ends a transfer whose new volumes are current.
+pub(super) fn complete(
+    state: &mut State,
+    context: &Context,
+    transfer: &Transfer,
+    replaced: &[VolumeId],
+) {
+    let new = transfer.parts.iter().map(|part| {
+        let (new, agent) = (part.volume, part.agent);
+        match &part.source {
+            TransferSource::Volume(old) => format!("{old} is now {new} on {agent}"),
+            TransferSource::Replaced(id) => format!("{id} is in use again"),
+            TransferSource::Backup(_, id) => format!("backup {id:.8} is now {new} on {agent}"),
+        }
+    });
+    let orphans = replaced.iter().filter(|_| !transfer.is_move());
+    let changes = Vec::from_iter(new.chain(orphans.map(|it| format!("{it} is kept as an orphan"))));
     let reason = if transfer.is_move() {
         "VolumeMoved"
     } else {
@@ -217,6 +243,14 @@ pub(crate) fn switch(state: &mut State, context: &Context, transfer: &Transfer) 
 
 /// Deletes the standby volumes, and lets the tasks start on their old ones.
 pub(crate) fn fail(state: &mut State, context: &Context, transfer: &Transfer, why: &str) {
+    match transfer.phase.is_provisional() {
+        true => loads::revert(state, context, transfer, why),
+        false => discard(state, context, transfer, why),
+    }
+}
+
+/// Ends a transfer whose new volumes no task uses.
+pub(super) fn discard(state: &mut State, context: &Context, transfer: &Transfer, why: &str) {
     for id in transfer.created() {
         if let Some(volume) = state.volumes.get(&id).cloned() {
             delete(
@@ -241,7 +275,7 @@ pub(crate) fn fail(state: &mut State, context: &Context, transfer: &Transfer, wh
     });
 }
 
-fn delete(state: &mut State, volume: Volume) {
+pub(super) fn delete(state: &mut State, volume: Volume) {
     // Makes the agent's session send the deletion.
     state.touch_agent(volume.agent);
     state.put_volume(Volume {

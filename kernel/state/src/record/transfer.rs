@@ -5,7 +5,7 @@ use kelson_model::object::ObjectKey;
 use kelson_model::quantity::Bytes;
 use kelson_model::resources::Resources;
 use kelson_model::time::WallTime;
-use kelson_model::volume_transfer::TransferPhase;
+use kelson_model::volume_transfer::{RestoreCommands, TransferPhase};
 
 /// The owner of volumes: an object and one of its slots.
 pub type SlotKey = (ObjectKey, u32);
@@ -37,6 +37,12 @@ pub struct Transfer {
     pub stopped: Option<WallTime>,
     /// When it ended, for display.
     pub ended: Option<WallTime>,
+    /// The slots of the dependencies of `object` that keep none of their volumes.
+    pub emptied_dependencies: Vec<SlotKey>,
+    /// The volumes that return if its commands fail.
+    pub replaced: Vec<VolumeId>,
+    /// The slots that are primaries again in that case.
+    pub primaries: Vec<SlotKey>,
 }
 
 /// One volume that a transfer fills.
@@ -48,6 +54,15 @@ pub struct TransferPart {
     pub volume: VolumeId,
     /// Its agent.
     pub agent: AgentId,
+    /// What runs in its task before that gets traffic.
+    pub commands: Option<RestoreCommands>,
+}
+
+impl TransferPart {
+    /// Whether its volume starts empty, and a command loads the data.
+    pub fn is_loaded(&self) -> bool {
+        self.commands.as_ref().is_some_and(|it| it.load.is_some())
+    }
 }
 
 /// The source of a new volume's data.
@@ -86,6 +101,17 @@ impl Transfer {
     /// `move` or `restore`.
     pub fn operation(&self) -> &'static str {
         if self.is_move() { "move" } else { "restore" }
+    }
+
+    pub(crate) fn has_commands(&self) -> bool {
+        self.parts.iter().any(|it| it.commands.is_some())
+    }
+
+    /// Whether a slot keeps none of its volumes.
+    pub(crate) fn empties(&self, object: &ObjectKey, slot: u32) -> bool {
+        let mut others = self.emptied_dependencies.iter();
+        *object == self.object && self.emptied.contains(&slot)
+            || others.any(|it| it.1 == slot && it.0 == *object)
     }
 
     pub(crate) fn has_slot(&self, object: &ObjectKey, slot: u32) -> bool {

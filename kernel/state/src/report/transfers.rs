@@ -23,9 +23,11 @@ pub fn explain_transfer(state: &State, object: &Object) -> Option<(Health, Expla
     let transfers = state
         .active_transfers()
         .filter(|it| it.slots.iter().any(|it| is_own(&it.0)));
-    let transfers =
-        transfers.map(|it| (it.slots.iter().any(|it| state.is_frozen(&it.0, it.1)), it));
-    if let Some((is_frozen, transfer)) = transfers.max_by_key(|it| it.0) {
+    let transfers = transfers.map(|it| {
+        let is_frozen = it.slots.iter().any(|it| state.is_frozen(&it.0, it.1));
+        (is_frozen || it.phase.is_provisional(), it)
+    });
+    if let Some((is_down, transfer)) = transfers.max_by_key(|it| it.0) {
         let reason = if transfer.is_move() {
             "VolumeMoving"
         } else {
@@ -39,7 +41,7 @@ pub fn explain_transfer(state: &State, object: &Object) -> Option<(Health, Expla
             "a {} is in progress ({detail}); see `kelson volumes transfers`",
             transfer.operation()
         );
-        let health = if is_frozen {
+        let health = if is_down {
             Health::Progressing
         } else {
             Health::Healthy

@@ -43,8 +43,24 @@ impl State {
     /// Whether a transfer forbids launches in a slot. One without volumes waits from the start.
     pub(crate) fn is_frozen(&self, object: &ObjectKey, slot: u32) -> bool {
         self.transfer_of(object, slot).is_some_and(|it| {
-            it.phase == TransferPhase::Switching
-                || self.volumes_of_slot(object, slot).next().is_none()
+            matches!(
+                it.phase,
+                TransferPhase::Switching | TransferPhase::Reverting
+            ) || it.phase == TransferPhase::Copying
+                && self.volumes_of_slot(object, slot).next().is_none()
+        })
+    }
+
+    /// Whether a task runs on restored data that is not completely loaded or masked.
+    pub(crate) fn is_loading(&self, task: TaskRef<'_>) -> bool {
+        let mut transfers = self
+            .active_transfers()
+            .filter(|it| it.phase.is_provisional());
+        transfers.any(|transfer| {
+            let is_restored = |it: &Arc<Volume>| transfer.created().any(|id| id == it.id);
+            let own = self.volumes_of_slot(task.object(), task.slot());
+            transfer.has_slot(task.object(), task.slot())
+                || own.chain(self.shared_volumes_of(task)).any(is_restored)
         })
     }
 
@@ -107,10 +123,12 @@ impl State {
             if transfer.is_move() {
                 return transfer.moved().any(|it| it == old.id);
             }
-            transfer.emptied.contains(&old.slot)
+            transfer.empties(&old.object, old.slot)
                 || old.state == VolumeState::Missing
-                || new()
-                    .any(|it| it.slot == old.slot && (it.name == old.name || it.agent != old.agent))
+                || new().any(|it| {
+                    (&it.object, it.slot) == (&old.object, old.slot)
+                        && (it.name == old.name || it.agent != old.agent)
+                })
         };
         let all = transfer
             .slots
@@ -194,7 +212,10 @@ impl State {
     }
 
     /// Writes a transfer. A new phase is announced to the schedulers of its slots.
-    pub(crate) fn put_transfer(&mut self, transfer: Transfer) {
+    pub(crate) fn put_transfer(&mut self, mut transfer: Transfer) {
+        if transfer.phase.is_terminal() {
+            transfer.parts.iter_mut().for_each(|it| it.commands = None);
+        }
         let before = self.records.transfers.remove(&(false, transfer.id));
         if before.is_none_or(|it| it.phase != transfer.phase) {
             for key in BTreeSet::from_iter(transfer.slots.iter().map(|it| &it.0)) {
@@ -211,30 +232,44 @@ impl State {
         self.records.transfers.insert(key, Arc::new(transfer));
     }
 
-    /// Tells a scheduler which slots a restore has changed, and whether each got data.
+    /// Tells schedulers which slots a restore has changed, and whether each got data.
     pub(crate) fn note_restored_volumes(&mut self, transfer: &Transfer, index: Index) {
-        let object = self
-            .objects
-            .get(&transfer.object)
-            .filter(|it| self.has_roles(it));
-        let Some(workload) = object.and_then(|it| it.workload) else {
-            return;
-        };
-        let has_data = |slot: &u32| {
-            self.volumes_of_slot(&transfer.object, *slot)
-                .next()
-                .is_some()
-        };
-        let (slots, emptied): (Vec<_>, Vec<_>) =
-            transfer.slots.iter().map(|it| it.1).partition(has_data);
-        let note = serde_json::json!({"emptied": emptied, "index": index.0, "slots": slots});
-        self.update_scheduler_note(workload, "kelson.volumes-restored", |_| Some(note));
+        for key in BTreeSet::from_iter(transfer.slots.iter().map(|it| &it.0)) {
+            let object = self.objects.get(key).filter(|it| self.has_roles(it));
+            let Some(workload) = object.and_then(|it| it.workload) else {
+                continue;
+            };
+            let own = |all: &[SlotKey]| {
+                Vec::from_iter(all.iter().filter(|it| it.0 == *key).map(|it| it.1))
+            };
+            let has_data = |slot: &u32| self.volumes_of_slot(key, *slot).next().is_some();
+            let (slots, emptied): (Vec<_>, Vec<_>) =
+                own(&transfer.slots).into_iter().partition(has_data);
+            let mut note =
+                serde_json::json!({"emptied": emptied, "index": index.0, "slots": slots});
+            let (name, more) = if transfer.phase == TransferPhase::Reverting {
+                ("primaries", own(&transfer.primaries))
+            } else {
+                let loaded = transfer.parts.iter().filter(|it| it.is_loaded());
+                let loaded = loaded.filter_map(|it| self.volumes.get(&it.volume));
+                let slots = loaded.filter(|it| it.object == *key).map(|it| it.slot);
+                ("uninitialized", Vec::from_iter(slots))
+            };
+            if let Some(fields) = note.as_object_mut().filter(|_| !more.is_empty()) {
+                fields.insert(name.to_owned(), more.into());
+            }
+            self.update_scheduler_note(workload, "kelson.volumes-restored", |_| Some(note));
+        }
     }
 
     /// Ends the transfers of a restored snapshot without deleting data: the old cluster may have
     /// completed them. Agents report what they have.
     pub(super) fn abandon_transfers(&mut self) {
-        for transfer in Vec::from_iter(self.active_transfers().cloned()) {
+        // The agent knows whether the commands of a restore have succeeded, so that one goes on.
+        let abandoned = self
+            .active_transfers()
+            .filter(|it| !it.phase.is_provisional());
+        for transfer in Vec::from_iter(abandoned.cloned()) {
             transfer.created().for_each(|it| self.drop_volume(it));
             self.put_transfer(Transfer {
                 phase: TransferPhase::Failed,

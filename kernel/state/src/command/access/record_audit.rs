@@ -33,6 +33,8 @@ pub enum RecordAudit {
     ReadUsage(Option<Namespace>),
     /// The secret keys and the CA key were exported for a backup.
     ExportKeys,
+    /// A dump of this object was read from its store.
+    ReadDump(ObjectKey),
 }
 
 impl RecordAudit {
@@ -52,6 +54,7 @@ impl RecordAudit {
             Self::ShowSecret(_) => "showSecret",
             Self::CreateKey(_) => "makeSecretKey",
             Self::DropKey(_) => "dropSecretKey",
+            Self::ReadDump(_) => "readDump",
             Self::ReadLogs(_) => "logs",
             Self::ReadUsage(_) => "top",
         }

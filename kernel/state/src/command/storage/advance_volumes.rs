@@ -4,8 +4,10 @@
 use kelson_model::id::{Index, VolumeId};
 use kelson_model::quantity::Bytes;
 use kelson_model::text;
+use kelson_model::volume_transfer::TransferPhase;
 
 use crate::context::Context;
+use crate::lifecycle::loads;
 use crate::lifecycle::transfers::{fail, stop, switch};
 use crate::record::{Transfer, Volume};
 use crate::reply::Reply;
@@ -24,6 +26,8 @@ pub enum AdvanceVolumes {
     Fail(Index, String),
     /// Why a volume stays held; `None` lifts the hold.
     Hold(VolumeId, Option<String>),
+    /// All commands of a restore have succeeded.
+    Loaded(Index),
 }
 
 pub(crate) fn apply(state: &mut State, context: &Context, command: &AdvanceVolumes) -> Reply {
@@ -38,11 +42,13 @@ fn advance(state: &mut State, context: &Context, command: &AdvanceVolumes) -> Op
             state.put_transfer(Transfer {
                 progress: *progress,
                 message: text::message(message),
-                ..find(state, id)?
+                // Its message is then the cause of the failure.
+                ..find(state, id).filter(|it| it.phase != TransferPhase::Reverting)?
             });
         }
         AdvanceVolumes::Stop(id) => stop(state, context, &find(state, id)?),
         AdvanceVolumes::Switch(id) => switch(state, context, &find(state, id)?),
+        AdvanceVolumes::Loaded(id) => loads::finish(state, context, &find(state, id)?),
         AdvanceVolumes::Fail(id, why) => fail(state, context, &find(state, id)?, why),
         AdvanceVolumes::Hold(id, reason) => {
             let volume = Volume::clone(state.volumes.get(id).filter(|it| it.is_held())?);

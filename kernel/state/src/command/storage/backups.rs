@@ -55,9 +55,11 @@ pub(crate) fn create(
             hint,
         ));
     }
-    let mut record = state.backups.get(key).cloned().unwrap_or_default();
-    record.requested = context.index;
-    state.put_backups(key, record);
+    for key in state.backup_dependencies(key).iter().chain([key]) {
+        let mut record = state.backups.get(key).cloned().unwrap_or_default();
+        record.requested = context.index;
+        state.put_backups(key, record);
+    }
     Ok(context.done(None))
 }
 

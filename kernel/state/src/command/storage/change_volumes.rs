@@ -13,7 +13,8 @@ use kelson_model::request::Refusal;
 use kelson_model::task::{Exit, StopReason, TaskState};
 use kelson_model::volume::{VolumeLabel, VolumeRole, VolumeState};
 use kelson_model::volume_transfer::{
-    ChangeVolumes, MoveVolume, RestoreVolumes, RestoredVolume, TransferPhase,
+    ChangeVolumes, MoveVolume, RestoreCommands, RestoreVolumes, RestoredObject, RestoredVolume,
+    TransferPhase,
 };
 use kelson_scheduler_api::MAX_SLOT;
 
@@ -142,6 +143,9 @@ fn begin(
         started: context.wall,
         stopped: None,
         ended: None,
+        emptied_dependencies: Vec::new(),
+        replaced: Vec::new(),
+        primaries: Vec::new(),
     })
 }
 
@@ -189,6 +193,7 @@ fn add_standby(
         source,
         volume,
         agent,
+        commands: None,
     }
 }
 
@@ -279,17 +284,16 @@ fn start_move(state: &mut State, context: &Context, request: &MoveVolume) -> Res
 fn restored_label(
     state: &State,
     request: &RestoreVolumes,
+    key: &ObjectKey,
     volume: &RestoredVolume,
 ) -> Result<VolumeLabel, Refusal> {
-    let (
-        key,
-        RestoredVolume {
-            slot,
-            name,
-            store,
-            backup,
-        },
-    ) = (&request.object, volume);
+    let RestoredVolume {
+        slot,
+        name,
+        store,
+        backup,
+        ..
+    } = volume;
     let spec = state
         .slot_requests(key, *slot)
         .into_iter()
@@ -333,56 +337,129 @@ fn restored_label(
     })
 }
 
-fn start_restore(
-    state: &mut State,
-    context: &Context,
+/// The commands of one volume of a restore, if its slot has a task to run them.
+fn commands_of(
+    state: &State,
     request: &RestoreVolumes,
+    key: &ObjectKey,
+    volume: &RestoredVolume,
+) -> Result<Option<RestoreCommands>, Refusal> {
+    let Some(origin) = &volume.origin else {
+        return Ok(None);
+    };
+    if origin.object.namespace != request.from {
+        return Err(refuse(
+            format!(
+                "{} has no backups in namespace {}",
+                origin.object, request.from
+            ),
+            "submit the request of a preview",
+        ));
+    }
+    let commands = state.restore_commands(key, &volume.name, origin).map_err(|why| {
+        refuse(
+            why,
+            "commit `load: {command, args}`, which gets the dump on its standard input, or `loadAtStart: true` if the workload loads that file itself; `kelson backup cat` prints the dump",
+        )
+    })?;
+    let is_idle = state
+        .slot_groups(key)
+        .is_some_and(|it| it.iter().all(|it| !it.contains(&volume.slot)));
+    if commands.is_some() && is_idle && !state.is_shared_volume(key) {
+        return Err(refuse(
+            format!(
+                "{key} has no task in slot {} to run `load` or `mask`",
+                volume.slot
+            ),
+            "scale it up first",
+        ));
+    }
+    Ok(commands)
+}
+
+fn check_restored_object(
+    state: &State,
+    request: &RestoreVolumes,
+    RestoredObject {
+        object,
+        volumes,
+        emptied,
+    }: &RestoredObject,
 ) -> Result<(), Refusal> {
-    let (key, count) = (&request.object, request.volumes.len());
-    let distinct = BTreeSet::from_iter(request.volumes.iter().map(|it| (it.slot, &it.name)));
-    if count == 0 || count.max(request.emptied.len()) > MAX_RESTORED || distinct.len() != count {
+    let (count, key) = (volumes.len(), &request.object);
+    let distinct = BTreeSet::from_iter(volumes.iter().map(|it| (it.slot, &it.name)));
+    if count == 0 || count.max(emptied.len()) > MAX_RESTORED || distinct.len() != count {
         return Err(refuse(
             format!("a restore needs 1 to {MAX_RESTORED} different volumes"),
             "restore single slots with --slot",
         ));
     }
-    let mut by_slot = BTreeMap::<u32, (Vec<_>, Vec<_>)>::new();
-    for volume in &request.volumes {
-        let (labels, sources) = by_slot.entry(volume.slot).or_default();
-        labels.push(restored_label(state, request, volume)?);
-        let store = ObjectKey::new(BACKUP_STORE, request.from.clone(), &volume.store);
-        sources.push(TransferSource::Backup(store, volume.backup.clone()));
+    let listed = request
+        .dependencies
+        .iter()
+        .filter(|it| it.object == *object);
+    let is_own = object == key || state.backup_dependencies(key).contains(object);
+    if !is_own || listed.count() != usize::from(object != key) {
+        return Err(refuse(
+            format!("{object} is listed twice, or is no dependency of {key}"),
+            "submit the request of a preview",
+        ));
     }
-    let slots = by_slot
-        .keys()
-        .chain(&request.emptied)
-        .map(|it| (key.clone(), *it));
+    Ok(())
+}
+
+fn start_restore(
+    state: &mut State,
+    context: &Context,
+    request: &RestoreVolumes,
+) -> Result<(), Refusal> {
+    let objects = request.objects();
+    let mut by_slot = BTreeMap::<SlotKey, (Vec<_>, Vec<_>)>::new();
+    let (mut slots, mut before) = (BTreeSet::new(), BTreeMap::new());
+    for restored in &objects {
+        check_restored_object(state, request, restored)?;
+        let key = &restored.object;
+        for volume in &restored.volumes {
+            let (labels, sources) = by_slot.entry((key.clone(), volume.slot)).or_default();
+            labels.push(restored_label(state, request, key, volume)?);
+            let store = ObjectKey::new(BACKUP_STORE, request.from.clone(), &volume.store);
+            let source = TransferSource::Backup(store, volume.backup.clone());
+            sources.push((source, commands_of(state, request, key, volume)?));
+        }
+        slots.extend(restored.emptied.iter().map(|it| (key.clone(), *it)));
+        let existing = state.volumes_of(key).filter(|it| !it.is_held());
+        before.extend(existing.map(|it| ((key.clone(), it.slot), it.agent)));
+    }
+    let of_dependencies = slots.iter().filter(|it| it.0 != request.object);
+    let emptied_dependencies = Vec::from_iter(of_dependencies.cloned());
+    slots.extend(by_slot.keys().cloned());
     let mut transfer = Transfer {
         emptied: request.emptied.clone(),
-        ..begin(state, context, key, slots.collect())?
+        emptied_dependencies,
+        ..begin(state, context, &request.object, slots)?
     };
-    let before: BTreeMap<_, _> = state
-        .volumes_of(key)
-        .filter(|it| !it.is_held())
-        .map(|it| (it.slot, it.agent))
-        .collect();
     state.put_transfer(transfer.clone());
     discard_held(state, context, &transfer.slots);
-    for (slot, (labels, sources)) in by_slot {
-        let slots = [(key.clone(), slot)];
+    for (place, (labels, sources)) in by_slot {
+        let (slots, (key, slot)) = ([place.clone()], (&place.0, place.1));
         let home = state.volumes_of_slot(key, slot).next().map(|it| it.agent);
         let relocation = Relocation::new(state, &slots, &labels, home);
         let is_replaced = |old: &Volume| {
-            request.emptied.contains(&old.slot) || distinct.contains(&(old.slot, &old.name))
+            let own = objects.iter().filter(|it| it.object == *key);
+            let mut restored = own.flat_map(|it| &it.volumes);
+            transfer.empties(key, old.slot)
+                || restored.any(|it| (it.slot, &it.name) == (old.slot, &old.name))
         };
-        let chosen = match (anchor(state, key, slot, is_replaced), request.to) {
+        let to = request.to.filter(|_| *key == request.object);
+        let chosen = match (anchor(state, key, slot, is_replaced), to) {
             (anchor, Some(to)) => beside(anchor, to),
             (Some(it), None) => Ok(it.agent),
-            (None, None) => relocation.choose(before.get(&slot).copied(), None),
+            (None, None) => relocation.choose(before.get(&place).copied(), None),
         };
         let agent = admit(&mut transfer, &relocation, chosen)?;
-        for new in labels.into_iter().zip(sources) {
-            transfer.parts.push(add_standby(state, context, agent, new));
+        for (label, (source, commands)) in labels.into_iter().zip(sources) {
+            let part = add_standby(state, context, agent, (label, source));
+            transfer.parts.push(TransferPart { commands, ..part });
         }
         state.put_transfer(transfer.clone());
     }
@@ -458,6 +535,7 @@ fn start_revert(state: &mut State, context: &Context, id: VolumeId) -> Result<()
             source: TransferSource::Replaced(volume),
             volume,
             agent,
+            commands: None,
         }));
     state.put_transfer(transfer);
     Ok(())

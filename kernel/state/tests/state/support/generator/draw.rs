@@ -177,9 +177,11 @@ impl Draw<'_> {
                     name: "data".to_owned(),
                     store: "offsite".to_owned(),
                     backup: "ab".to_owned(),
+                    origin: None,
                 }],
                 emptied: Vec::from_iter(self.is(7).then_some(3)),
                 only_missing: self.is(5),
+                dependencies: Vec::new(),
             }))
         };
         self.one_of([

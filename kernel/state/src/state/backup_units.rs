@@ -1,0 +1,44 @@
+//! Which objects are backed up and restored together.
+
+use kelson_model::backup_spec::LOADS_SINCE;
+use kelson_model::object::ObjectKey;
+
+use super::State;
+
+impl State {
+    /// The dependencies that belong to an object and have backups, each before those that depend
+    /// on it. Such a dependency is in `lifecycle.dependsOn` and the same namespace, and is named
+    /// `OBJECT-SUFFIX`, as packages name those that an instance does not share.
+    pub fn backup_dependencies(&self, key: &ObjectKey) -> Vec<ObjectKey> {
+        let object = self
+            .objects
+            .get(key)
+            .filter(|_| self.cluster_version >= LOADS_SINCE);
+        let declared = object.into_iter().flat_map(|it| &it.lifecycle.depends_on);
+        let mut found = Vec::new();
+        for dependency in declared.map(|it| it.key(key)) {
+            // Names grow, so the recursion ends.
+            let suffix = dependency.name.strip_prefix(&key.name);
+            if dependency.namespace == key.namespace
+                && suffix.is_some_and(|it| it.starts_with('-'))
+                && !found.contains(&dependency)
+                && self.has_backups(&dependency)
+            {
+                for it in self.backup_dependencies(&dependency) {
+                    found.extend((!found.contains(&it)).then_some(it));
+                }
+                found.push(dependency);
+            }
+        }
+        found
+    }
+
+    fn has_backups(&self, key: &ObjectKey) -> bool {
+        let Some(object) = self.objects.get(key).filter(|it| !it.is_removed) else {
+            return false;
+        };
+        let mut volumes = object.newest_templates().flat_map(|it| &it.volumes);
+        self.is_shared_volume(key) && self.backup_spec(key, "").is_some()
+            || volumes.any(|it| it.backup.as_ref().is_some_and(|it| it.is_on()))
+    }
+}
