@@ -16,7 +16,7 @@ use kelson_shim::ExecPurpose;
 use tokio::sync::OwnedMutexGuard;
 
 use crate::driver::TaskAccess;
-use crate::health::run_with_output;
+use crate::health::run_with_streams;
 use crate::layout::Layout;
 
 /// The limit of `before` and of `after`.
@@ -33,13 +33,13 @@ pub(super) async fn run_hook(
 ) -> Result<(), Error> {
     let failed = |why| Error::failed(format!("the `{name}` command failed: {why}"));
     let task = TaskAccess::open(layout, task).map_err(failed)?;
-    run_with_output(
+    run_with_streams(
         task,
         &hook.command,
         &hook.args,
         ExecPurpose::Hook,
         HOOK_TIMEOUT,
-        None,
+        [None, None],
     )
     .await
     .map_err(failed)
@@ -55,13 +55,13 @@ pub(super) async fn run_dump(
 ) -> Result<(), Error> {
     let failed = |why| Error::failed(format!("the `dump` command failed: {why}"));
     let task = TaskAccess::open(layout, task).map_err(failed)?;
-    run_with_output(
+    run_with_streams(
         task,
         &dump.command,
         &dump.args,
         ExecPurpose::Check,
         limit,
-        Some(output),
+        [None, Some(output)],
     )
     .await
     .map_err(failed)

@@ -3,9 +3,13 @@
 mod commands;
 mod confinement;
 mod jobs;
+mod load;
 mod restore;
+mod restore_commands;
+mod save;
 mod task_user;
 
 pub(crate) use commands::resume_interrupted;
 pub(crate) use jobs::serve;
 pub(crate) use restore::restore;
+pub(crate) use restore_commands::run_restore_commands;

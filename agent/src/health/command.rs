@@ -30,22 +30,24 @@ pub(super) async fn run(
     purpose: ExecPurpose,
     timeout: Millis,
 ) -> Result<(), String> {
-    run_with_output(task, program, arguments, purpose, timeout, None).await
+    run_with_streams(task, program, arguments, purpose, timeout, [None, None]).await
 }
 
-/// The same, optionally with another standard output.
-pub(crate) async fn run_with_output(
+/// The same, optionally with another standard input or output.
+pub(crate) async fn run_with_streams(
     task: TaskAccess,
     program: &str,
     arguments: &[String],
     purpose: ExecPurpose,
     timeout: Millis,
-    stdout: Option<OwnedFd>,
+    replaced: [Option<OwnedFd>; 2],
 ) -> Result<(), String> {
     let (mut reader, mut stdio) =
         streams().map_err(|error| format!("'{program}' could not be started: {error}"))?;
-    if let Some(stdout) = stdout {
-        stdio[1] = stdout;
+    for (stream, other) in stdio.iter_mut().zip(replaced) {
+        if let Some(other) = other {
+            *stream = other;
+        }
     }
     let exec = Exec {
         command: [&[program.to_owned()], arguments].concat(),

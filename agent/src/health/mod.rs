@@ -11,7 +11,7 @@ mod role;
 mod role_server;
 mod status_line;
 
-pub(crate) use command::run_with_output;
+pub(crate) use command::run_with_streams;
 pub(crate) use dialer::Dialer;
 pub(crate) use image::image_probe;
 pub use once::probe_once;

@@ -16,18 +16,26 @@ use kelson_model::quantity;
 use kelson_model::volume_transfer::{TransferOrder, TransferReport};
 use kelson_proto::{Stream, StreamError};
 use kelson_restic::{Access, ErrorKind, Progress};
+use kelson_shim::storage::BACKUP_ENTRIES;
 use tokio::io::{AsyncBufReadExt as _, AsyncWriteExt as _, BufReader};
 use tokio::sync::{mpsc, oneshot, watch};
 
 use super::copy_process::{INTERRUPTED, MODE};
+use crate::backup::{restore, run_restore_commands};
 use crate::driver::UserNamespace;
-use crate::launch::Launcher;
 use crate::supervisor::SupervisorEvent;
 
 type Supervisor = mpsc::Sender<SupervisorEvent>;
 type Outcome<T = ()> = Result<T, StreamError>;
 
 const PROGRESS_INTERVAL: Duration = Duration::from_millis(500);
+
+/// What a new volume is filled with.
+enum Content {
+    Copy,
+    Backup(Box<Access>, Box<Backup>),
+    Empty,
+}
 
 async fn ask<T>(
     supervisor: &Supervisor,
@@ -78,37 +86,60 @@ pub(crate) async fn serve(supervisor: &Supervisor, stream: &Stream) -> Outcome {
     let (order, first) = next_order(stream).await?;
     let launcher = ask(supervisor, SupervisorEvent::Launcher).await?;
     let shared = Arc::clone(&launcher);
-    let (label, backup) = match order {
+    let (label, content) = match order {
         TransferOrder::Send(label) => {
             let id = label.id;
             let directory = blocking(move || shared.volumes.outgoing(&label)).await?;
             return copy(supervisor, stream, id, &directory, first).await;
         }
-        TransferOrder::Receive { label, .. } => (label, None),
+        TransferOrder::Receive { label, .. } => (label, Content::Copy),
+        TransferOrder::CreateEmpty(label) => (label, Content::Empty),
         TransferOrder::Restore {
             label,
             access,
             backup,
+        } => (
+            label,
+            Content::Backup(Box::new(read_access(access)?), backup),
+        ),
+        TransferOrder::Load {
+            volume,
+            task,
+            commands,
+            access,
+            backup,
         } => {
-            let access: Access = serde_json::from_value(access).map_err(|_| {
-                StreamError::unsupported("the store's settings are unreadable; upgrade the agent")
-            })?;
-            (label, Some((access, backup)))
+            let progress = watch::Sender::default();
+            let node = (&launcher.layout, launcher.task_user.as_ref());
+            let (source, target) = ((read_access(access)?, *backup), (volume, task));
+            let run = run_restore_commands(node, source, target, *commands, progress.clone());
+            follow(stream, run, &progress).await?;
+            return report(stream, &TransferReport::Filled).await;
         }
-        TransferOrder::Pair { .. }
-        | TransferOrder::Pass { .. }
-        | TransferOrder::CreateEmpty(_)
-        | TransferOrder::Load { .. } => {
+        TransferOrder::Pair { .. } | TransferOrder::Pass { .. } => {
             return Err(StreamError::failed("the first order names no volume"));
         }
     };
     let id = label.id;
     if let Some(incoming) = blocking(move || shared.volumes.begin_incoming(label)).await? {
-        match &backup {
-            Some((access, backup)) => {
-                restore(&launcher, stream, access, backup, &incoming.content).await?
+        let directory = &incoming.content;
+        match &content {
+            Content::Backup(access, backup) => {
+                let (progress, layout) = (watch::Sender::default(), &launcher.layout);
+                let user = launcher.task_user.as_ref();
+                let run = restore(layout, user, access, backup, directory, &progress);
+                follow(stream, run, &progress).await?;
             }
-            None => copy(supervisor, stream, id, &incoming.content, first).await?,
+            Content::Empty => {
+                let [data, _] = BACKUP_ENTRIES;
+                let directory = directory.clone();
+                blocking(move || {
+                    std::fs::create_dir_all(directory.join(data))?;
+                    std::fs::File::open(directory)?.sync_all()
+                })
+                .await?;
+            }
+            Content::Copy => copy(supervisor, stream, id, directory, first).await?,
         }
         blocking(move || launcher.volumes.finish_incoming(incoming)).await?;
         // An inventory from before may still be on its way.
@@ -120,22 +151,20 @@ pub(crate) async fn serve(supervisor: &Supervisor, stream: &Stream) -> Outcome {
     report(stream, &TransferReport::Filled).await
 }
 
-async fn restore(
-    launcher: &Launcher,
+fn read_access(access: serde_json::Value) -> Outcome<Access> {
+    // The parser's message could quote a secret.
+    serde_json::from_value(access).map_err(|_| {
+        StreamError::unsupported("the store's settings are unreadable; upgrade the agent")
+    })
+}
+
+/// Reports the progress of a restore until it ends.
+async fn follow(
     stream: &Stream,
-    access: &Access,
-    backup: &Backup,
-    directory: &Path,
+    restoring: impl Future<Output = Result<(), kelson_restic::Error>>,
+    progress: &watch::Sender<Progress>,
 ) -> Outcome {
-    let progress = watch::Sender::new(Progress { done: 0, total: 0 });
-    let mut restoring = std::pin::pin!(crate::backup::restore(
-        &launcher.layout,
-        launcher.task_user.as_ref(),
-        access,
-        backup,
-        directory,
-        &progress
-    ));
+    let mut restoring = std::pin::pin!(restoring);
     loop {
         if let Ok(outcome) = tokio::time::timeout(PROGRESS_INTERVAL, &mut restoring).await {
             return outcome.map_err(|error| {

@@ -16,6 +16,10 @@ use crate::tags::Series;
 pub enum Job {
     /// Backs up one of its volumes.
     Backup(Access, Box<VolumeBackup>),
+    /// Backs up several volumes of one slot as a run: all of them, or none.
+    Unit(Access, Vec<VolumeBackup>),
+    /// Sends a dump. The messages are its content, and the stream's end has the outcome.
+    Dump(Access, Box<Backup>),
     /// Operates on the repository alone.
     Run(Access, Operation),
 }
@@ -58,7 +62,7 @@ pub enum Operation {
     Scrub(u32),
 }
 
-/// A message of the agent. The last one is `Done`, `Saved` or `Failed`.
+/// A message of the agent. The last one is `Done`, `Saved`, `SavedUnit` or `Failed`.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub enum Report {
@@ -72,6 +76,8 @@ pub enum Report {
     Done,
     /// The backup is verified.
     Saved(Summary),
+    /// The backups of a run are verified. They are in the order of the job.
+    SavedUnit(Vec<Summary>),
     /// The job has failed.
     Failed(Error),
 }

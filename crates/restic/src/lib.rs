@@ -8,6 +8,7 @@
 //! lock, so they also work on a full or read-only store.
 
 mod access;
+mod dump;
 mod error;
 mod fstab;
 mod job;

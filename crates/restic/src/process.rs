@@ -8,8 +8,8 @@ use std::time::Duration;
 
 use kelson_model::backup_status::BackupProgress;
 use rustix::process::{Pid, Signal, kill_process};
-use tokio::io::{AsyncBufReadExt, AsyncReadExt, BufReader};
-use tokio::process::{Child, ChildStdin, Command};
+use tokio::io::{AsyncBufReadExt, AsyncRead, AsyncReadExt, BufReader};
+use tokio::process::{Child, ChildStdin, ChildStdout, Command};
 use tokio::sync::watch;
 use tokio::time::{Instant, interval, timeout};
 
@@ -103,15 +103,21 @@ impl Process {
         Ok((process, input))
     }
 
+    /// Takes its standard output. The reader then sets the pace, and has to detect a stall.
+    pub(crate) fn take_output(&mut self) -> Option<ChildStdout> {
+        self.has_input = true;
+        self.child.as_mut()?.stdout.take()
+    }
+
     /// Waits for the exit, and stops the process at the first error that it cannot get past.
     pub(crate) async fn finish(&mut self, watch: Watch<'_>) -> Result<(), Error> {
         let ended = || Error::failed("restic has already ended");
         let child = self.child.as_mut().ok_or_else(ended)?;
-        let (stdout, stderr) = child
-            .stdout
-            .take()
-            .zip(child.stderr.take())
-            .ok_or_else(ended)?;
+        let stderr = child.stderr.take().ok_or_else(ended)?;
+        let stdout: Box<dyn AsyncRead + Send + Unpin> = match child.stdout.take() {
+            Some(stdout) => Box::new(stdout),
+            None => Box::new(tokio::io::empty()),
+        };
         let limit = watch.progress.map_or(MAX_OUTPUT, |_| u64::MAX);
         let mut stdout = BufReader::new(stdout.take(limit)).split(b'\n');
         let mut stderr = BufReader::new(stderr).split(b'\n');

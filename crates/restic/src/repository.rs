@@ -5,7 +5,7 @@ use std::process::Stdio;
 use std::time::Duration;
 
 use kelson_model::backup_spec::Retention;
-use kelson_model::backup_status::{Backup, BackupList, BackupMethod, BackupProgress};
+use kelson_model::backup_status::{Backup, BackupList, BackupMethod, BackupProgress, BackupRun};
 use kelson_model::id::Digest;
 use serde_json::Value;
 use tokio::fs;
@@ -46,6 +46,8 @@ pub struct Repository {
     version: Version,
     /// Holds its cache and temporary files.
     home: PathBuf,
+    /// The run that new snapshots belong to.
+    pub run: Option<BackupRun>,
 }
 
 impl Repository {
@@ -75,6 +77,7 @@ impl Repository {
             program,
             version,
             home,
+            run: None,
         })
     }
 
@@ -110,7 +113,7 @@ impl Repository {
         }
     }
 
-    fn command(&self, launcher: Option<&Launcher>) -> Result<Command, Error> {
+    pub(crate) fn command(&self, launcher: Option<&Launcher>) -> Result<Command, Error> {
         let plain = Launcher {
             directory: self.home.clone(),
             ..Launcher::default()
@@ -151,6 +154,9 @@ impl Repository {
             .env("GOGC", GC_PERCENT)
             .arg(verb)
             .args((self.version >= JSON_SINCE).then_some("--json"));
+        if let Some(run) = self.run.as_ref().filter(|_| verb == "backup") {
+            command.arg(format!("--tag=run={}/{}", run.id, run.volumes));
+        }
         Ok(command)
     }
 

@@ -82,7 +82,11 @@ async fn back_up(
     let receive = |report| match report {
         Report::Progress(now) => progress.send_modify(|it| *it = now),
         Report::Saved(summary) => saved = Some(summary),
-        Report::Backups(_) | Report::Unreadable(_) | Report::Done | Report::Failed(_) => {}
+        Report::Backups(_)
+        | Report::Unreadable(_)
+        | Report::Done
+        | Report::SavedUnit(_)
+        | Report::Failed(_) => {}
     };
     let done = kernel
         .run_job(agent, &Job::Backup(access, Box::new(order)), receive)

@@ -227,7 +227,11 @@ impl Kernel {
                         .filter(|it| it.object.namespace == store.namespace),
                 ),
                 Report::Unreadable(error) => found.errors.push(error),
-                Report::Progress(_) | Report::Done | Report::Saved(_) | Report::Failed(_) => {}
+                Report::Progress(_)
+                | Report::Done
+                | Report::Saved(_)
+                | Report::SavedUnit(_)
+                | Report::Failed(_) => {}
             };
             let Err(error) = self.run_job(agent, &job, collect).await else {
                 return Ok(found);
@@ -252,7 +256,10 @@ impl Kernel {
         mut receive: impl FnMut(Report),
     ) -> Result<(), Error> {
         let broken = |error: kelson_proto::StreamError| Error::failed(error.message);
-        let (Job::Backup(access, _) | Job::Run(access, _)) = job;
+        let (Job::Backup(access, _)
+        | Job::Unit(access, _)
+        | Job::Dump(access, _)
+        | Job::Run(access, _)) = job;
         let job = serde_json::to_vec(job).map_err(Error::failed)?.into();
         let stream = self
             .open_stream(agent, Request::Backup(BackupRequest { job }))
@@ -261,7 +268,7 @@ impl Kernel {
         while let Some(message) = stream.recv().await.map_err(broken)? {
             match serde_json::from_slice(&message).map_err(Error::failed)? {
                 Report::Failed(error) => return Err(access.explain_denial(error)),
-                last @ (Report::Done | Report::Saved(_)) => {
+                last @ (Report::Done | Report::Saved(_) | Report::SavedUnit(_)) => {
                     receive(last);
                     return Ok(());
                 }
