@@ -154,6 +154,9 @@ pub struct Dependency {
     /// Options for the dependency, if it is installed with this package.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub set: Values,
+    /// Options of both packages, in which the dependency follows unless it has its own value.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub forward: Vec<String>,
 }
 
 /// An agent attribute that must match a pattern.
@@ -326,6 +329,10 @@ impl PackageSpec {
         for (index, it) in self.upgrades.iter().enumerate() {
             let keys = it.keep.iter().chain(it.set.keys());
             all.extend(keys.map(|key| (format!("/spec/upgrades/{index}"), key.as_str())));
+        }
+        for (index, it) in self.dependencies.iter().enumerate() {
+            let at = format!("/spec/dependencies/{index}/forward");
+            all.extend(it.forward.iter().map(|key| (at.clone(), key.as_str())));
         }
         for (name, it) in &self.options {
             let keys = it.bound_variables();

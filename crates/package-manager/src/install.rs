@@ -13,6 +13,7 @@ use crate::format::{Dependency, NAME_RULE, is_name};
 use crate::image::{self, IMAGE};
 use crate::instance::Instance;
 use crate::options::{Values, text_of};
+use crate::overlay_edit::edit_overlay;
 use crate::package::{DEV, PRODUCTION, Package};
 use crate::render::render;
 use crate::repository::Repository;
@@ -96,6 +97,8 @@ pub(crate) struct Builder<'a> {
     checker: &'a ManifestChecker,
     added: Vec<Instance>,
     reused: Vec<Instance>,
+    /// The changed overlays of reused instances.
+    overlays: Edits,
     /// The packages and names of the instances whose dependencies are being resolved.
     path: Vec<(String, String)>,
     pub(crate) notes: Vec<String>,
@@ -111,6 +114,7 @@ impl<'a> Builder<'a> {
             checker,
             added: Vec::new(),
             reused: Vec::new(),
+            overlays: Edits::new(),
             path: Vec::new(),
             notes: Vec::new(),
             rotated: Vec::new(),
@@ -200,13 +204,17 @@ impl<'a> Builder<'a> {
             let mut instance = Instance::new(self.repository, place, (package, origin), profile);
             let presets = dependency.set.iter();
             let presets = presets.map(|(key, value)| (key.clone(), text_of(value)));
-            let settings = Vec::from_iter(presets.chain(settings.iter().cloned()));
+            let forwarded = dependency.forward.iter();
+            let forwarded =
+                forwarded.filter_map(|it| Some((it.clone(), text_of(user.set.get(it)?))));
+            let settings = Vec::from_iter(presets.chain(forwarded).chain(settings.iter().cloned()));
             self.configure(&mut instance, catalog, &settings)?;
             instance.check_bounds()?;
             self.added.push(instance);
             return Ok(());
         };
         check_usable(&found, user, dependency, &hint)?;
+        let found = self.forward(user, dependency, found)?;
         check_unchanged(&found, settings)?;
         if let Some(option) = dependency.option.as_ref().filter(|_| found.name != name) {
             user.set.insert(option.clone(), found.name.as_str().into());
@@ -220,6 +228,43 @@ impl<'a> Builder<'a> {
             self.reused.push(found);
         }
         Ok(())
+    }
+
+    /// Gives an installed dependency its user's values of the forwarded options.
+    fn forward(
+        &mut self,
+        user: &Instance,
+        dependency: &Dependency,
+        old: Instance,
+    ) -> Result<Instance, Error> {
+        let installed = self.repository.instance_names()?;
+        if dependency.forward.is_empty() || !installed.contains(&old.name) {
+            return Ok(old);
+        }
+        let before = match installed.contains(&user.name) {
+            true => self.repository.instance(&user.name)?.set,
+            false => Values::new(),
+        };
+        let (mut new, defaults) = (old.clone(), old.package.defaults(&old.record.profile)?);
+        for key in &dependency.forward {
+            let own = old.set.get(key);
+            if own.is_some() && own != before.get(key) {
+                continue;
+            }
+            match user.set.get(key) {
+                Some(value) => set_option(&mut new, key, &text_of(value), &defaults)?,
+                None => drop(new.set.remove(key)),
+            }
+            if new.set.get(key) != own {
+                let (name, user) = (&old.name, &user.name);
+                self.notes.push(format!("{name} gets the {key} of {user}"));
+            }
+        }
+        if new.set != old.set {
+            let text = edit_overlay(self.repository, &old, &new)?;
+            self.overlays.insert(new.overlay(), Some(text.into()));
+        }
+        Ok(new)
     }
 
     /// The instance of this name. For a shared dependency, any instance of its package.
@@ -243,7 +288,7 @@ impl<'a> Builder<'a> {
         overlay: String,
         message: String,
     ) -> Result<Change, Error> {
-        let (mut files, mut missing) = (Edits::new(), Vec::new());
+        let (mut files, mut missing) = (std::mem::take(&mut self.overlays), Vec::new());
         let mut added = std::mem::take(&mut self.added);
         let everything =
             Vec::from_iter(added.iter().chain(&self.reused).chain([&instance]).cloned());

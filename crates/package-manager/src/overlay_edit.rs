@@ -1,14 +1,66 @@
-//! Changes one value of the user's overlay, and leaves its comments and layout alone.
+//! Changes values of the user's overlay, and leaves its comments and layout alone.
 //!
 //! *Guarantees*: the new text is read again, and returned only if nothing else has changed.
+
+use std::collections::BTreeSet;
 
 use kelson_reconciler_core::manifest::{Position, Spans, pointer_join, read_document};
 use serde_json::Value;
 
 use crate::document::yaml;
+use crate::error::{Cause, Error};
+use crate::instance::{Instance, read_overlay};
+use crate::package::bases_of;
+use crate::repository::Repository;
+
+/// The text of an instance's overlay, with the base and the options of `new`.
+pub(crate) fn edit_overlay(
+    repository: &Repository,
+    old: &Instance,
+    new: &Instance,
+) -> Result<String, Error> {
+    let document = read_overlay(repository, &old.folder)?;
+    let by_hand = |what: String| {
+        let message = format!("cannot edit {} safely", document.path);
+        Error::new(
+            Cause::Conflict,
+            message,
+            format!("{what} in it yourself, commit it, and run this again"),
+        )
+    };
+    if document.value.is_null() {
+        let message = format!("{} is missing or empty", document.path);
+        let hint = format!(
+            "restore it from git, or run `kelson package uninstall {}`",
+            old.name
+        );
+        return Err(Error::new(Cause::Conflict, message, hint));
+    }
+    let prefix = format!("{}/", old.name);
+    let own =
+        bases_of(&document.value).find(|(_, it)| it.trim_start_matches("./").starts_with(&prefix));
+    let base = Value::from(new.base());
+    let text = own.and_then(|(index, _)| {
+        edited(
+            &document.text,
+            "/spec/bases",
+            &index.to_string(),
+            Some(&base),
+        )
+    });
+    let mut text = text.ok_or_else(|| by_hand(format!("set the base {base}")))?;
+    for key in BTreeSet::from_iter(old.set.keys().chain(new.set.keys())) {
+        let value = new.set.get(key);
+        text = edited(&text, "/spec/vars", key, value).ok_or_else(|| match value {
+            Some(value) => by_hand(format!("set the variable `{key}: {}`", yaml(value))),
+            None => by_hand(format!("remove the variable {key}")),
+        })?;
+    }
+    Ok(text)
+}
 
 /// Sets or, with `None`, removes the field or list item `key` of the value at the pointer `parent`.
-pub(crate) fn edited(text: &str, parent: &str, key: &str, value: Option<&Value>) -> Option<String> {
+fn edited(text: &str, parent: &str, key: &str, value: Option<&Value>) -> Option<String> {
     let (mut wanted, spans) = read_document(text).ok()?;
     let pointer = pointer_join(parent, key);
     if wanted.pointer(&pointer) == value {

@@ -1,7 +1,5 @@
 //! Computes the upgrade or the removal of an instance.
 
-use std::collections::BTreeSet;
-
 use kelson_model::secret::SecretName;
 use kelson_reconciler::ManifestChecker;
 use kelson_reconciler::source::Edits;
@@ -9,13 +7,11 @@ use serde_json::Value;
 
 use crate::catalog::Catalog;
 use crate::change::Change;
-use crate::document::yaml;
 use crate::error::{Cause, Error, suggestion};
 use crate::install::Builder;
-use crate::instance::{Instance, read_overlay};
+use crate::instance::Instance;
 use crate::options::{Values, text_of, variables_in};
-use crate::overlay_edit::edited;
-use crate::package::bases_of;
+use crate::overlay_edit::edit_overlay;
 use crate::repository::{Repository, joined};
 
 /// What to change about an instance.
@@ -77,7 +73,7 @@ pub fn upgrade(
     builder.configure(&mut new, catalog, &request.set)?;
     check_kept_options(&old, &new)?;
     new.check_bounds()?;
-    builder.notes = changed_options(&old, &new)?;
+    builder.notes.splice(..0, changed_options(&old, &new)?);
     builder.notes.extend(notes);
     for key in &request.rotate {
         check_rotation(&new, key)?;
@@ -228,47 +224,6 @@ fn changed_options(old: &Instance, new: &Instance) -> Result<Vec<String>, Error>
         notes.push(format!("{key} changes from {from} to {to}"));
     }
     Ok(notes)
-}
-
-fn edit_overlay(repository: &Repository, old: &Instance, new: &Instance) -> Result<String, Error> {
-    let document = read_overlay(repository, &old.folder)?;
-    let by_hand = |what: String| {
-        let message = format!("cannot edit {} safely", document.path);
-        Error::new(
-            Cause::Conflict,
-            message,
-            format!("{what} in it yourself, commit it, and run this again"),
-        )
-    };
-    if document.value.is_null() {
-        let message = format!("{} is missing or empty", document.path);
-        let hint = format!(
-            "restore it from git, or run `kelson package uninstall {}`",
-            old.name
-        );
-        return Err(Error::new(Cause::Conflict, message, hint));
-    }
-    let prefix = format!("{}/", old.name);
-    let own =
-        bases_of(&document.value).find(|(_, it)| it.trim_start_matches("./").starts_with(&prefix));
-    let base = Value::from(new.base());
-    let text = own.and_then(|(index, _)| {
-        edited(
-            &document.text,
-            "/spec/bases",
-            &index.to_string(),
-            Some(&base),
-        )
-    });
-    let mut text = text.ok_or_else(|| by_hand(format!("set the base {base}")))?;
-    for key in BTreeSet::from_iter(old.set.keys().chain(new.set.keys())) {
-        let value = new.set.get(key);
-        text = edited(&text, "/spec/vars", key, value).ok_or_else(|| match value {
-            Some(value) => by_hand(format!("set the variable `{key}: {}`", yaml(value))),
-            None => by_hand(format!("remove the variable {key}")),
-        })?;
-    }
-    Ok(text)
 }
 
 /// Deletes an instance's overlay and vendored copy. Its secrets and dependencies stay.

@@ -28,6 +28,24 @@ fn newer(replacements: &[Replacement<'_>]) -> Catalog {
 }
 
 #[test]
+fn a_dependency_follows_a_forwarded_option_until_it_has_its_own_value() {
+    let forwarding = dependent("web", "db", ", forward: [instances]");
+    let catalog = catalog([package("db", &[]), forwarding]);
+    let mut repository = installed(&catalog, &request("web", &["instances=2"]));
+    assert_eq!(spec(&repository, "db")["instances"], 2);
+    for (name, value, followed) in [("web", 3, 3), ("db", 5, 5), ("web", 4, 5)] {
+        let request = UpgradeRequest {
+            name: name.to_owned(),
+            set: settings(&[&format!("instances={value}")]),
+            ..UpgradeRequest::default()
+        };
+        let change = kelson_package_manager::upgrade(&repository, &catalog, &checker(), &request);
+        repository = repository.edited(change.unwrap().files);
+        assert_eq!(spec(&repository, "db")["instances"], followed);
+    }
+}
+
+#[test]
 fn only_the_requested_values_of_the_overlay_change() {
     let catalog = catalog([package("web", &[])]);
     let repository = installed(&catalog, &request("web", &[]));
