@@ -445,19 +445,21 @@ fn the_built_in_switchover_waits_for_catch_up_unless_it_is_forced() {
     });
 }
 
-#[test]
-fn a_plan_stops_when_its_retries_are_used_up() {
+fn a_plan_stops_after(failures: usize, mut declared: Value) {
+    declared["name"] = json!("restore");
+    declared["phases"] =
+        json!([{"name": "load", "group": "db", "role": "primary", "tasks": ["switch"]}]);
     each_way(1, |world| {
         let mut spec = spec(false);
         spec["groups"][0]["primary"] = json!({});
-        let phase = json!({"name": "load", "group": "db", "role": "primary", "tasks": ["switch"]});
-        spec["plans"] = json!([{"name": "restore", "retries": 1, "phases": [phase]}]);
+        spec["plans"] = json!([declared]);
         deploy(world, &spec);
         let plan = json!({"name": "db", "plan": "restore"});
         for _ in 0..2 {
             world.call_of("stateful", "start", plan.clone()).unwrap();
-            finish(world, (0, SWITCH), 1, "MEMBER");
-            finish(world, (0, SWITCH), 1, "MEMBER");
+            for _ in 0..failures {
+                finish(world, (0, SWITCH), 1, "MEMBER");
+            }
             world.wait(600);
             assert_eq!(running(world, SWITCH), []);
             world.says(DB, "Degraded PlanFailed");
@@ -465,6 +467,16 @@ fn a_plan_stops_when_its_retries_are_used_up() {
         world.call_of("stateful", "stop", plan).unwrap();
         world.says(DB, "Healthy");
     });
+}
+
+#[test]
+fn a_plan_stops_when_its_retries_are_used_up() {
+    a_plan_stops_after(2, json!({"retries": 1}));
+}
+
+#[test]
+fn a_manual_plan_has_three_retries_by_default() {
+    a_plan_stops_after(4, json!({}));
 }
 
 #[test]

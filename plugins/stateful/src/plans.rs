@@ -11,6 +11,8 @@ pub(crate) const DEPLOY: &str = "deploy";
 pub(crate) const UPDATE: &str = "update";
 /// The plan for members that have lost their data, and for groups that have lost their primary.
 pub(crate) const RECOVER: &str = "recover";
+/// The default of a manual plan's `retries`.
+const RETRIES: u32 = 3;
 
 #[derive(Clone, Default, Deserialize, JsonSchema)]
 pub(crate) struct Plan {
@@ -26,8 +28,7 @@ pub(crate) struct Plan {
     #[serde(default)]
     #[schemars(length(max = 8))]
     pub(crate) parameters: Vec<Parameter>,
-    /// How often a manual plan retries a failed finish or once task before it stops. Unlimited by
-    /// default.
+    /// How often a manual plan retries a failed finish or once task before it stops. Default: 3.
     #[schemars(range(max = 100))]
     pub(crate) retries: Option<u32>,
     /// The plan's phases, each with one step per member.
@@ -105,6 +106,12 @@ impl Role {
 impl Plan {
     pub(crate) fn is_manual(&self) -> bool {
         ![DEPLOY, UPDATE, RECOVER].contains(&self.name.as_str())
+    }
+
+    /// How often a failed task is retried. A manual plan stops, or it could succeed days later and
+    /// replace newer data.
+    pub(crate) fn retry_limit(&self) -> Option<u32> {
+        self.is_manual().then(|| self.retries.unwrap_or(RETRIES))
     }
 
     /// Whether a phase updates tasks to their latest version, skipping those that have reached

@@ -31,7 +31,7 @@ impl ReconcilePass<'_, '_, '_> {
 
     /// Describes a task that has failed more often than its plan's `retries` allow.
     fn exhausted_task(&self, plan: &Plan) -> Option<String> {
-        let retries = plan.retries?;
+        let retries = plan.retry_limit()?;
         self.ledger.members.iter().find_map(|(slot, member)| {
             let step = member.step.as_ref().filter(|it| it.plan == plan.name)?;
             let (task, record) = member.tasks.get_key_value(step.awaited.as_ref()?)?;
@@ -255,7 +255,7 @@ impl ReconcilePass<'_, '_, '_> {
         {
             let record = member.tasks.entry(task.name.clone()).or_default();
             let content = task.listed.content;
-            if plan.retries.is_some() && task.goal != Goal::Running && step.awaited.is_none() {
+            if plan.is_manual() && task.goal != Goal::Running && step.awaited.is_none() {
                 // Failures of an earlier run do not count.
                 record.failed = None;
             }
