@@ -118,7 +118,7 @@ const GROUPS: &[(&str, &[&str])] = &[
             "promote prod",
             "rollback --source prod --reason incident",
             "pin 4f2a9c1 --source prod --reason freeze",
-            "unpin --if-newer --source prod",
+            "unpin --source prod",
             "suspend web --reason incident",
             "resume web",
         ],

@@ -101,9 +101,9 @@ fn a_rollback_needs_confirmation_only_for_deletions_beyond_the_last_change() {
         .repo
         .commit_file("README.md", "", "unrelated")
         .unwrap();
-    assert!(run(&cluster, "unpin --if-newer", 5).contains("changes none of the objects"));
+    assert!(run(&cluster, "unpin", 5).contains("changes none of the objects"));
     cluster.commit("web", &web("fixed"));
-    run(&cluster, "unpin --if-newer", 0);
+    run(&cluster, "unpin", 0);
 }
 
 #[test]
@@ -222,8 +222,9 @@ fn a_team_rolls_back_its_own_source_and_workloads_but_not_the_shared_source() {
     assert!(team("rollback --source dev --reason x", 5).contains(Code::Denied.id()));
     team("rollback --reason x", 0);
     reaches(&good);
-    assert!(team("unpin --if-newer", 5).contains("before the pin"));
+    assert!(team("unpin", 5).contains("before the pin"));
     let next = commit("web", "worse");
+    team("source fetch own", 0);
     team("unpin", 0);
     reaches(&next);
     let admin = |line: &str| {

@@ -48,7 +48,7 @@ fn commit(repo: &TestRepo, name: &str, version: &str) -> String {
 }
 
 #[test]
-fn an_override_is_not_ended_before_a_newer_revision_with_if_newer() {
+fn an_override_is_not_ended_before_a_newer_revision() {
     let (cluster, remote) = (Cluster::empty(), TestRepo::init().unwrap());
     let address = Some(cluster.dev.address().to_owned());
     let cli = Cli::new(programs::kelson().unwrap(), address, cluster.repo.path());
@@ -71,8 +71,8 @@ fn an_override_is_not_ended_before_a_newer_revision_with_if_newer() {
         let unpin = format!("unpin --source {source}");
         run(&cli, &pin, 0);
         reaches("applied", &good);
-        assert!(run(&cli, &format!("{unpin} --if-newer"), 5).contains("before the pin"));
-        assert!(run(&cli, &unpin, 0).contains("warning: unpinning returns"));
+        assert!(run(&cli, &unpin, 5).contains("before the pin"));
+        run(&cli, &format!("{unpin} --anyway"), 0);
         run(&cli, &pin, 0);
         let fix = commit(repo, name, "fix");
         run(&cli, "source fetch shop", 0);
@@ -80,7 +80,7 @@ fn an_override_is_not_ended_before_a_newer_revision_with_if_newer() {
         reaches("applied", &fix);
 
         for target in [format!("{name} -n shop"), format!("--source {source}")] {
-            let resume = format!("resume {target} --if-newer");
+            let resume = format!("resume {target}");
             run(&cli, &format!("suspend {target} --reason load"), 0);
             let grace = format!("{}s", graces.next().unwrap());
             run(

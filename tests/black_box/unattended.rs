@@ -171,7 +171,7 @@ fn only_a_healthy_revision_is_promoted_by_itself_after_its_soak_or_by_a_tag() {
     assert_eq!(refused.code, Some(5), "{refused}");
     assert_eq!(tagged(), [mended.as_str(); 2]);
     ok("wait Environment/staging");
-    ok("unpin --env staging");
+    ok("unpin --env staging --anyway");
     comes_to(&cluster, "Environment/staging", &mended, "Healthy");
 
     // Nor is a commit of no branch, at which it is left when its pin goes.
@@ -179,7 +179,7 @@ fn only_a_healthy_revision_is_promoted_by_itself_after_its_soak_or_by_a_tag() {
     let foreign = repo.git(&foreign).unwrap().trim().to_owned();
     ok(&format!("pin {foreign} --env staging --reason trying"));
     comes_to(&cluster, "Environment/staging", &foreign, "Healthy");
-    ok("unpin --env staging");
+    ok("unpin --env staging --anyway");
     is_held_in_staging(&cluster, &mended);
     assert!(ok("why Environment/prod").contains("is not promoted"));
     let refused = clone.run(&["promote", "prod"]).unwrap();

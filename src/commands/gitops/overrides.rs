@@ -43,8 +43,11 @@ pub(super) struct OverrideFlags {
 pub(crate) struct Resume {
     #[command(flatten)]
     what: SuspendTarget,
-    /// Refuse if a manual change is newer than the source's revision, and would be reverted
+    /// Resume even if that reverts a manual change that is newer than the source's revision
     #[arg(long)]
+    anyway: bool,
+    /// The default
+    #[arg(long, hide = true, conflicts_with = "anyway")]
     if_newer: bool,
 }
 
@@ -53,8 +56,11 @@ pub(crate) struct Resume {
 pub(crate) struct Unpin {
     #[command(flatten)]
     which: SourceFlag,
-    /// Refuse to return to a revision that ran before the pin, such as one that was rolled back
+    /// Unpin even if that brings back what was rolled back
     #[arg(long)]
+    anyway: bool,
+    /// The default
+    #[arg(long, hide = true, conflicts_with = "anyway")]
     if_newer: bool,
 }
 
@@ -266,9 +272,11 @@ pub(crate) async fn suspend(arguments: &Suspend, context: &Context) -> Result<Ex
 pub(crate) async fn resume(arguments: &Resume, context: &Context) -> Result<Exit> {
     let client = context.client().await?;
     let (source, order) = arguments.what.find(&client, context).await?;
-    if let Order::Suspend(object) = &order {
+    if let Order::Suspend(object) = &order
+        && !arguments.anyway
+    {
         let stale = stale_target::of_resume(&client, context, &source, object.as_ref()).await;
-        stale_target::enforce(stale, arguments.if_newer)?;
+        stale_target::refuse(stale)?;
     }
     let set = SetOverride {
         lifts: true,
@@ -279,7 +287,7 @@ pub(crate) async fn resume(arguments: &Resume, context: &Context) -> Result<Exit
 }
 
 pub(super) fn pin_notice(source: &str) -> String {
-    format!("new commits wait until `kelson unpin --if-newer --source {source}`")
+    format!("new commits wait until `kelson unpin --source {source}`")
 }
 
 pub(crate) async fn pin(arguments: &Pin, context: &Context) -> Result<Exit> {
@@ -312,8 +320,9 @@ pub(crate) async fn unpin(arguments: &Unpin, context: &Context) -> Result<Exit> 
     let Some(order) = orders.find(|order| matches!(order, Order::Pin(_))) else {
         return Err(Failure::new(Exit::Refused, format!("{} is not pinned", source.name)).into());
     };
-    let stale = stale_target::of_unpin(&client, limit.as_ref(), &source).await;
-    stale_target::enforce(stale, arguments.if_newer)?;
+    if !arguments.anyway {
+        stale_target::refuse(stale_target::of_unpin(&client, limit.as_ref(), &source).await)?;
+    }
     let set = SetOverride {
         lifts: true,
         ..new_override(&source.name, order, None)

@@ -25,7 +25,6 @@ use crate::commands::manifests::local::resolve_revision;
 use crate::commands::options::lists::{keys, scope};
 use crate::context::Context;
 use crate::exit::{Exit, Failure};
-use crate::output::{eprint_line, sanitize};
 
 /// What ending an override would undo.
 pub(super) struct StaleTarget {
@@ -34,24 +33,16 @@ pub(super) struct StaleTarget {
     remedy: &'static str,
 }
 
-/// Refuses a stale target with `--if-newer`, and otherwise warns of it. Without the flag, a check
-/// that fails must not keep an override in place.
-pub(super) fn enforce(found: Result<Option<StaleTarget>>, if_newer: bool) -> Result<()> {
-    match found {
-        Ok(Some(it)) if if_newer => {
-            let message = format!("refused, because {}", it.message);
-            Err(Failure::new(Exit::Refused, message)
-                .with_hint(format!("{}; to proceed anyway, omit --if-newer", it.remedy))
-                .into())
-        }
-        Ok(Some(it)) => {
-            let message = sanitize(&it.message);
-            eprint_line(&format!("warning: {message}; --if-newer prevents this"));
-            Ok(())
-        }
-        Err(error) if if_newer => Err(error),
-        Ok(None) | Err(_) => Ok(()),
-    }
+/// Fails for a stale target, and if that cannot be ruled out.
+pub(super) fn refuse(found: Result<Option<StaleTarget>>) -> Result<()> {
+    let Some(stale) = found.context("cannot check what this would undo; --anyway skips that")?
+    else {
+        return Ok(());
+    };
+    let message = format!("refused, because {}", stale.message);
+    Err(Failure::new(Exit::Refused, message)
+        .with_hint(format!("{}, or add --anyway", stale.remedy))
+        .into())
 }
 
 /// Checks whether a source would return to a revision that it ran before it was pinned.
@@ -138,12 +129,12 @@ pub(super) async fn of_resume(
         .retain(|it| it.source.as_deref() == Some(source));
     let owned = BTreeSet::from_iter(keys(&report)?);
     let source = report.sources.iter().find(|it| it.name == source);
-    let source = source.context("cannot read the status of the source")?;
     let is_resumed = |key: &ObjectKey| match object {
         Some(object) => key == object,
         None => {
             let suspension = Order::Suspend(Some(key.clone()));
-            owned.contains(key) && source.overrides.iter().all(|it| it.order != suspension)
+            let mut overrides = source.iter().flat_map(|it| &it.overrides);
+            owned.contains(key) && overrides.all(|it| it.order != suspension)
         }
     };
     let drift: DriftReport = client.get_as("/v1/drift", &scope(namespace)).await?;
@@ -157,6 +148,7 @@ pub(super) async fn of_resume(
     let Some((changed_at, changed)) = changes.collect::<Result<Vec<_>>>()?.into_iter().max() else {
         return Ok(None);
     };
+    let source = source.with_context(|| format!("{changed} has a manual change"))?;
     let (since, remedy) = match (pin(source), promotion(source)) {
         (Some((_, at)), _) => (Some(at), "commit the change and run `kelson unpin` first"),
         (None, Some((_, at))) => (Some(at), "commit the change and run `kelson promote` first"),
