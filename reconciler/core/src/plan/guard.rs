@@ -77,10 +77,13 @@ fn find_effects(
     let mut blocking: Vec<Effect> = suspicions.map(Effect::suspicious_deletion).collect();
     let mut waiting = Vec::new();
     blocking.extend(baseline.into_iter().flat_map(|it| &it.effects).cloned());
+    let steps = plan.steps.iter();
+    let steps = steps.filter(|it| !it.is_drift && !is_suspended(&it.object));
+    let steps: Vec<&Step> = steps.collect();
+    if context.controls.is_reselected {
+        blocking.extend(steps.iter().filter_map(|it| unpromoted_change(it)));
+    }
     if let Some(kinds) = context.kinds {
-        let steps = plan.steps.iter();
-        let steps = steps.filter(|it| !it.is_drift && !is_suspended(&it.object));
-        let steps: Vec<&Step> = steps.collect();
         blocking.extend(change_effects(&steps, loaded, observed, kinds));
         let effect_of = |live: &ObservedObject| {
             // The move of a replaced object was confirmed when its successor was created.
@@ -102,6 +105,17 @@ fn find_effects(
     }
     blocking.sort_by_key(|it| it.kind);
     (blocking, waiting)
+}
+
+/// The effect of a step that a changed overlay or path causes. `prune` judges the deletions.
+fn unpromoted_change(step: &Step) -> Option<Effect> {
+    matches!(step.kind, StepKind::Create | StepKind::Update).then(|| {
+        let message = format!(
+            "another overlay or path changes {} without a promotion",
+            step.object
+        );
+        Effect::new(EffectKind::SkipsPromotion, &step.object, message)
+    })
 }
 
 fn message(effects: &[Effect], removals: &Removals<'_>, blocks: bool) -> String {

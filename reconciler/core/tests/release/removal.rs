@@ -111,3 +111,14 @@ fn one_confirmation_counts_for_an_effect_in_a_later_wave() {
     assert_eq!(world.finish(), ["a", "b"]);
     assert_eq!(world.released, []);
 }
+
+#[test]
+fn another_overlay_changes_a_promoted_revision_only_after_a_confirmation() {
+    let mut world = World::of(&[("a", "", 1)]);
+    world.terms.is_reselected = true;
+    assert_eq!(world.plan().holds, []);
+    world.commit(&[("a", "", 2), ("b", "", 1)]);
+    assert_eq!(world.pass(), NOTHING);
+    world.released = world.plan().holds.iter().map(release).collect();
+    assert_eq!(world.finish(), ["b a"]);
+}

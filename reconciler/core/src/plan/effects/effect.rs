@@ -25,6 +25,8 @@ pub enum EffectKind {
     ScalesDown,
     /// A base of an overlay is deployed as a plain manifest.
     DeploysBase,
+    /// Another overlay or path changes an object of a promoted or pinned revision.
+    SkipsPromotion,
 }
 
 /// A consequence of a revision that needs confirmation.
