@@ -223,6 +223,19 @@ async fn an_isolated_task_and_its_check_see_only_their_own_even_as_root() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_command_that_the_sandbox_hides_is_explained() {
+    let Some(node) = Node::start(0).await else {
+        return;
+    };
+    let hidden = node.directory.path().join("hidden");
+    fs::copy("/bin/true", &hidden).unwrap();
+    let run = json!({"command": hidden, "sandbox": "isolated"});
+    node.kernel.run(1, &json!({"run": run}));
+    let reason = node.kernel.wait_over(1).await.exit.unwrap().reason;
+    assert!(reason.contains("`run.mounts`"), "{reason}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn an_isolated_task_is_adopted_and_stopped_like_any_other() {
     let Some(mut node) = Node::start(0).await else {
         return;

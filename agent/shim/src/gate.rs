@@ -24,6 +24,8 @@ const EXIT_CLOSED: u8 = 126;
 const EXIT_NOT_STARTED: u8 = 127;
 /// The soft limit on open files, capped by the hard limit.
 const OPEN_FILES: u64 = 65_536;
+const SANDBOX_HINT: &str = "it runs in a sandbox that shows only the node's system directories: \
+    add others to `run.mounts`, with `run.sandbox: isolated`";
 
 /// Starts the gate as a copy of the shim, which saves loading the binary again.
 pub(super) fn fork_gate(
@@ -146,6 +148,9 @@ fn exec_program(spec: &Program, kelson: Option<&Path>) -> String {
     }
     let program = match find_program(&spec.program, &spec.environment, &spec.directory, kelson) {
         Ok(program) => program,
+        Err(reason) if spec.sandbox.as_ref().is_some_and(|it| it.is_isolated) => {
+            return format!("{reason}; {SANDBOX_HINT}");
+        }
         Err(reason) => return reason,
     };
     let error = Command::new(&program)

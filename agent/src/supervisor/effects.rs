@@ -193,6 +193,7 @@ impl Supervisor {
             .order
             .as_ref()
             .is_some_and(crate::driver::has_network_namespace);
+        let is_default = (entry.order.as_ref()).is_some_and(|it| it.template.checks().count() == 0);
         let (prober, inputs) = (Arc::clone(&self.prober), self.inputs.clone());
         let probe = self.work.spawn(async move {
             let check = match which {
@@ -202,7 +203,12 @@ impl Supervisor {
             let Some(check) = check else {
                 return;
             };
-            let result = prober.probe(task, check, is_mapped).await;
+            let mut result = prober.probe(task, check, is_mapped).await;
+            if let Err(reason) = &mut result
+                && is_default
+            {
+                reason.push_str(" (the default check; `readiness: none` turns it off)");
+            }
             let _ = inputs.send((task, Input::Probed { which, result })).await;
         });
         self.probes.insert((task, which), probe);
