@@ -15,7 +15,11 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
     )?;
     tonic_prost_build::configure()
         .bytes(".")
-        .skip_debug([".kelson.v1.PrefetchRequest", ".kelson.v1.ConfigUpdate"])
+        .skip_debug([
+            ".kelson.v1.BackupTestRequest",
+            ".kelson.v1.PrefetchRequest",
+            ".kelson.v1.ConfigUpdate",
+        ])
         .compile_fds(files)?;
     Ok(())
 }

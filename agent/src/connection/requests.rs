@@ -102,6 +102,7 @@ fn target_of(request: &Request) -> Option<TaskId> {
         Request::Forward(forward) => Some(TaskId(forward.task)),
         Request::VolumeTransfer(_)
         | Request::Backup(_)
+        | Request::BackupTest(_)
         | Request::Usage(_)
         | Request::Telemetry(_)
         | Request::Flows(_)
@@ -135,6 +136,7 @@ async fn serve(
             let launcher = launcher.await.map_err(StreamError::unavailable)?;
             crate::backup::serve(layout, launcher.task_user.as_ref(), request, stream).await
         }
+        Request::BackupTest(_) => Err(StreamError::unsupported("the agent cannot test backups")),
         Request::Exec(request) => exec::serve(layout, request, stream).await,
         Request::Flows(_) => flows::serve(layout, stream).await,
         Request::Forward(request) => port_forward::serve(layout, request, stream).await,

@@ -191,6 +191,7 @@ fn is_forwardable(command: &Command) -> bool {
         | Command::RestartWorkload(_)
         | Command::UndoRollout(_)
         | Command::CreateBackup(_)
+        | Command::TestBackup(_)
         | Command::RecordTaskAccess(_)
         | Command::SetOverride(_)
         | Command::RecordFate(_)

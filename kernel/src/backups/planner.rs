@@ -8,12 +8,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use kelson_backoff::Backoff;
-use kelson_model::backup_schedule::Schedule;
-use kelson_model::backup_spec::Retention;
+use kelson_model::backup_schedule::{DEFAULT_SCHEDULE, MANUAL, Schedule};
 use kelson_model::backup_status::{BackupProgress, BackupStatus, CompletedBackup};
+use kelson_model::backup_test::{BackupTestStatus, TESTS_SINCE};
 use kelson_model::cluster::CLUSTER;
 use kelson_model::id::{AgentId, Index, VolumeId};
-use kelson_model::object::ObjectKey;
+use kelson_model::object::{Health, ObjectKey};
 use kelson_model::text;
 use kelson_model::time::WallTime;
 use kelson_restic::{Operation, Series};
@@ -209,7 +209,7 @@ impl BackupPlanner {
             .unwrap_or_default();
         let known = std::mem::take(&mut record.series);
         for (name, target) in state.backup_targets(owner) {
-            let mut status = refreshed(known.get(&name), (owner, &name), &target, now);
+            let mut status = refreshed(state, known.get(&name), (owner, &name), &target, now);
             if target.volumes.iter().any(|it| state.is_backup_held(it)) && status.paused.is_none() {
                 status.paused = Some("it is being moved or restored".to_owned());
             }
@@ -218,6 +218,12 @@ impl BackupPlanner {
             {
                 let job = job_for(state, (owner, &status.store), BackupWork::LookUp(series));
                 queue.extend((!self.is_backing_off(&job, now)).then_some((now, job)));
+            } else if status.last.is_none()
+                && status.paused.is_none()
+                && state.cluster_version >= TESTS_SINCE
+                && is_healthy(state, owner, &target)
+            {
+                status.due = status.due.map(|it| it.min(now));
             }
             // An older backup cannot decrypt the secrets that use a newer key.
             if owner.kind == CLUSTER && record.repository.key != key {
@@ -288,19 +294,18 @@ impl BackupPlanner {
         let may_delete = !spec.read_only && !state.is_restoring_from(&owner.namespace);
         // The settings may have changed since the backup, and the current ones decide.
         let keep = |it: &Series| {
-            state
-                .backup_spec(&it.object, &it.volume)
-                .filter(|it| it.store == store)
-                .map(|it| it.keep)
+            let spec = state.backup_spec(&it.object, &it.volume);
+            spec.filter(|it| it.store == store)?;
+            state.backup_retention(&it.object, &it.volume)
         };
         let expiring = self.expiring.entry(owner.clone()).or_default();
         expiring.retain(|it| keep(it).is_some());
         let mut due = Queue::new();
-        if let Some(series) = expiring
+        if let Some((series, keep)) = expiring
             .first()
+            .and_then(|it| Some((it, keep(it)?)))
             .filter(|_| may_delete && status.scrub_error.is_none())
         {
-            let keep = keep(series).flatten().unwrap_or(Retention::STANDARD);
             due.push((WallTime(1), job(Operation::Expire(series.clone(), keep))));
         } else if status.error.is_some() || self.probed.get(owner) != Some(&probe.settings) {
             due.push((now, probe));
@@ -521,14 +526,29 @@ fn next_after(schedule: &str, time: WallTime) -> Option<WallTime> {
     schedule.parse::<Schedule>().ok()?.after(time)
 }
 
+/// Whether the workloads that own or use a series' data are healthy, so that it is initialized.
+fn is_healthy(state: &State, owner: &ObjectKey, target: &BackupTarget) -> bool {
+    let tasks = target.volumes.iter().flat_map(|it| state.users_of(it));
+    let mut users = tasks.filter_map(|it| state.object_of(it.workload()));
+    let own = state.objects.get(owner).filter(|it| it.workload.is_some());
+    own.is_none_or(|it| it.status.health == Health::Healthy)
+        && users.all(|it| it.status.health == Health::Healthy)
+}
+
 /// The status of a series under its current settings.
 fn refreshed(
+    state: &State,
     known: Option<&BackupStatus>,
     (owner, name): (&ObjectKey, &SeriesName),
     target: &BackupTarget,
     now: WallTime,
 ) -> BackupStatus {
     let spec = &target.spec;
+    let schedule = match spec.schedule.as_str() {
+        MANUAL => "",
+        "" if state.cluster_version >= TESTS_SINCE => DEFAULT_SCHEDULE,
+        written => written,
+    };
     let mut status = known
         .filter(|it| it.store == spec.store)
         .cloned()
@@ -545,23 +565,26 @@ fn refreshed(
             running: None,
             late: false,
             served: Index(0),
+            test: BackupTestStatus::default(),
         });
     status.paused = target.paused.map(str::to_owned);
     if status.paused.is_some() {
         (status.due, status.error) = (None, None);
-    } else if spec.schedule.is_empty() {
+    } else if schedule.is_empty() {
         status.due = None;
-    } else if status.due.is_none() || status.schedule != spec.schedule {
-        status.due = next_after(&spec.schedule, now);
+    } else if status.due.is_none() || status.schedule != schedule {
+        status.due = next_after(schedule, now);
         if status.due.is_none() {
-            status.error = Some(format!("its schedule \"{}\" is invalid", spec.schedule));
+            status.error = Some(format!("its schedule \"{schedule}\" is invalid"));
         }
     }
-    status.schedule.clone_from(&spec.schedule);
-    // A backup may run until the next one is due, but must start within an hour.
+    schedule.clone_into(&mut status.schedule);
+    // A backup may run until the next one is due, but must start within an hour. The first one
+    // starts between two scheduled times, and copies everything.
+    let is_first = status.last.is_none() && status.running.is_some();
     status.late = status.due.is_some_and(|due| {
         let delay = now.0.saturating_sub(due.0);
-        let is_overtaken = || next_after(&spec.schedule, due).is_some_and(|next| next < now);
+        let is_overtaken = || !is_first && next_after(schedule, due).is_some_and(|next| next < now);
         delay > MINUTE
             && (status.late || delay > HOUR && status.running.is_none() || is_overtaken())
     });

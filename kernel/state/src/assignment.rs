@@ -135,12 +135,14 @@ fn volumes_of(state: &State, task: TaskRef<'_>, template: &TaskTemplate) -> Vec<
 }
 
 /// Whether `digest` is the content of a file of a task assigned to this agent, or to one that
-/// shares its connection.
+/// shares its connection, or of a task that it copies for a restore test.
 pub fn needs_file(state: &State, agent: AgentId, digest: &Digest) -> bool {
     let all = state.agents.values();
+    let copied = state.tasks_copied_by(agent);
     let mut templates: Vec<Arc<TaskTemplate>> = all
         .filter(|other| other.id == agent || other.speaker == Some(agent))
         .flat_map(|agent| full_assignment(state, agent.id))
+        .chain(copied.filter_map(|it| Some(assignment(state, state.tasks.get(it)?))))
         .filter_map(|assignment| match assignment.order {
             AssignedAction::Run(run) => Some(run.template),
             AssignedAction::Stop(_) | AssignedAction::Forget => None,
@@ -158,8 +160,8 @@ pub fn needs_file(state: &State, agent: AgentId, digest: &Digest) -> bool {
 }
 
 /// The full name and blob digest of a secret, if a task that should be running references it. If
-/// `agent` is given, the task must be on that agent: one that only multiplexes its session gets
-/// nothing.
+/// `agent` is given, it must run the task or a restore test's copy of it: one that only multiplexes
+/// its session gets nothing.
 pub fn secret_of(
     state: &State,
     agent: Option<AgentId>,
@@ -167,7 +169,7 @@ pub fn secret_of(
     name: &str,
 ) -> Option<(SecretName, Digest)> {
     let task = state.tasks.get(task)?;
-    let is_on_agent = agent.is_none_or(|agent| agent == task.agent());
+    let is_on_agent = agent.is_none_or(|agent| state.runs_task_or_copy(agent, task));
     let (true, AssignedAction::Run(run)) = (is_on_agent, assignment(state, task).order) else {
         return None;
     };

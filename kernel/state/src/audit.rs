@@ -76,6 +76,7 @@ impl Command {
             Self::DeclareSource(declare) => declare.object.key.to_string(),
             Self::RemoveObject(remove) => remove.object.to_string(),
             Self::CreateBackup(create) => create.object.to_string(),
+            Self::TestBackup(test) => test.object.to_string(),
             Self::RestartWorkload(restart) => restart.object.to_string(),
             Self::UndoRollout(undo) => format!("{} to generation {}", undo.object, undo.to),
             Self::RecordTaskAccess(it) => format!("{} of {}: {:?}", it.task, it.object, it.target),

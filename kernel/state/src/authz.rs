@@ -551,6 +551,7 @@ impl Command {
                 Role::Operator,
                 AccessScope::In(skip.object.namespace.clone()),
             ),
+            Self::TestBackup(it) => (Role::Operator, AccessScope::In(it.object.namespace.clone())),
             Self::CreateBackup(it) => {
                 (Role::Operator, AccessScope::In(it.object.namespace.clone()))
             }

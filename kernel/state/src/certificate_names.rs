@@ -36,7 +36,7 @@ pub fn names_of(state: &State, agent: Option<AgentId>, task: TaskId) -> Option<C
     let task = state.tasks.get(task)?;
     let template = state
         .certified_template(task)
-        .filter(|_| agent.is_none_or(|it| it == task.agent()))?;
+        .filter(|_| agent.is_none_or(|it| state.runs_task_or_copy(it, task)))?;
     let own = ScopedName::from_key(task.object());
     let node = state.agents.get(&task.agent()).and_then(|it| ip_of(it));
     let mut names = CertificateNames {

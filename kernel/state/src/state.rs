@@ -15,6 +15,7 @@ mod aliases;
 mod audit_log;
 mod autoscale;
 mod backup_restore;
+mod backup_tests;
 mod backup_units;
 mod backups;
 mod blob_references;

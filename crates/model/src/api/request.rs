@@ -100,6 +100,8 @@ pub enum Request {
     UndoRollout(crate::rollback::UndoRollout),
     /// Starts a backup.
     CreateBackup(crate::backup_status::CreateBackup),
+    /// Starts a restore test.
+    TestBackup(crate::backup_test::TestBackup),
     /// Sets or lifts a suspension, pin, promotion or approval.
     SetOverride(SetOverride),
     /// Records the health of a revision.

@@ -10,6 +10,11 @@ use jiff::tz::TimeZone;
 use crate::quantity::Millis;
 use crate::time::WallTime;
 
+/// The `schedule` of backups or tests that run only on request.
+pub const MANUAL: &str = "manual";
+/// The schedule of a `backup` that sets none.
+pub const DEFAULT_SCHEDULE: &str = "@daily";
+
 /// The cron search ends in the year 5000. The forty years before it have every kind of date.
 const LAST_FORTY_YEARS: WallTime = WallTime((4960 - 1970) * 31_556_952_000);
 

@@ -2,6 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
+use crate::backup_test::BackupTestSpec;
 use crate::cluster::CLUSTER;
 use crate::quantity::Millis;
 use crate::secret::SecretRef;
@@ -35,10 +36,11 @@ pub fn secret_pointers(kind: &str) -> &'static [&'static str] {
 pub struct BackupSpec {
     /// A BackupStore of the namespace. Empty: backups are off.
     pub store: String,
-    /// Empty: only on request.
+    /// Empty: daily. See [`crate::backup_schedule::MANUAL`].
     #[serde(skip_serializing_if = "String::is_empty")]
     pub schedule: String,
-    /// Absent: [`Retention::STANDARD`].
+    /// Stored templates have 0 for a count that the manifest omits, so retention follows
+    /// [`Retention::declared`] instead.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub keep: Option<Retention>,
     /// Absent: [`Self::DEFAULT_TIMEOUT`].
@@ -68,6 +70,9 @@ pub struct BackupSpec {
     /// For a Cluster: the password of the control plane's repository.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub password: Option<SecretRef>,
+    /// How its backups are tested.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub test: Option<BackupTestSpec>,
 }
 
 impl BackupSpec {
@@ -140,7 +145,7 @@ pub struct Retention {
 }
 
 impl Retention {
-    /// What applies without `keep`.
+    /// The default of each count.
     pub const STANDARD: Self = Self {
         last: 10,
         hourly: 24,
@@ -149,6 +154,23 @@ impl Retention {
         monthly: 6,
         yearly: 0,
     };
+
+    /// The retention of a `backup` as a manifest has it. An omitted count keeps its default.
+    pub fn declared(backup: &serde_json::Value) -> Self {
+        let count = |name: &str, default: u32| {
+            let written = backup.get("keep").and_then(|it| it.get(name)?.as_u64());
+            written.map_or(default, |it| u32::try_from(it).unwrap_or(u32::MAX))
+        };
+        let default = Self::STANDARD;
+        Self {
+            last: count("last", default.last),
+            hourly: count("hourly", default.hourly),
+            daily: count("daily", default.daily),
+            weekly: count("weekly", default.weekly),
+            monthly: count("monthly", default.monthly),
+            yearly: count("yearly", default.yearly),
+        }
+    }
 }
 
 /// The specification of a BackupStore.

@@ -5,6 +5,7 @@ use std::fmt;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+use crate::backup_test::BackupTestStatus;
 use crate::id::Index;
 use crate::object::ObjectKey;
 use crate::quantity::{Bytes, Millis};
@@ -131,6 +132,9 @@ pub struct BackupStatus {
     pub late: bool,
     /// The log index of the newest request that it has answered.
     pub served: Index,
+    /// Its restores and restore tests.
+    #[serde(default)]
+    pub test: BackupTestStatus,
 }
 
 impl BackupStatus {

@@ -36,13 +36,14 @@ const NODE_REASONS: [&str; 9] = [
     "ClusterVersion",
 ];
 /// The reasons that mean trouble, besides those that end in `Failed`.
-const PROBLEMS: [&str; 16] = [
+const PROBLEMS: [&str; 17] = [
     "AddressConflict",
     "AgentGone",
     "AgentLost",
     "AgentUnreachable",
     "AlertFiring",
     "BackupLate",
+    "BackupTestLate",
     "GivesWay",
     "LogSinkFailing",
     "LossesHeld",

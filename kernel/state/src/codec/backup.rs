@@ -3,16 +3,21 @@
 use kelson_model::backup_status::{
     BackupMethod, BackupProgress, BackupStatus, CompletedBackup, CreateBackup,
 };
+use kelson_model::backup_test::{
+    BackupTestStatus, CompletedRestore, RestoreResult, RunningTest, TestBackup,
+};
 
 use crate::command::{DeclareAllLost, RecordBackups};
 use crate::record::{BackupRecord, RepositoryStatus};
 
 numbers!(BackupMethod, "method of a backup" { 0 = Live, 1 = Quiesced, 2 = Dump, 3 = Snapshot });
+numbers!(RestoreResult, "result of a restore" { 0 = Restored, 1 = Passed, 2 = FilesOnly });
 
 form!(BackupRecord {
     series,
     requested,
-    repository
+    repository,
+    test_requested since 5,
 });
 form!(RepositoryStatus {
     location,
@@ -36,8 +41,28 @@ form!(BackupStatus {
     paused,
     running,
     late,
+    served,
+    test since 5,
+});
+form!(BackupTestStatus {
+    last,
+    error,
+    schedule,
+    due,
+    waiting,
+    late,
+    running,
+    passed_generation,
     served
 });
+form!(RunningTest { agent, task });
+form!(CompletedRestore {
+    backup,
+    time,
+    result,
+    note
+});
+form!(TestBackup { object });
 form!(CompletedBackup {
     id,
     time,

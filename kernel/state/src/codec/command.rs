@@ -140,8 +140,9 @@ commands! {
     120 ChangeVolumes "changeVolumes" &[4, 5];
     121 AdvanceVolumes "advanceVolumes" &[4];
     130 CreateBackup "createBackup" &[4];
-    131 RecordBackups "recordBackups" &[4];
+    131 RecordBackups "recordBackups" &[4, 5];
     132 DeclareAllLost "declareAllLost" &[4];
+    133 TestBackup "testBackup" &[5];
     140 SetConfig "setConfig" &[4];
     141 RecordShipping "recordShipping" &[4];
     150 SetVirtualIpRange "setVirtualIpRange" &[3];

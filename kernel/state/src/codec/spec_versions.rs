@@ -4,7 +4,9 @@
 //! ignore such a field or fail to parse the template, and its state would diverge.
 
 use kelson_model::autoscale::AUTOSCALE_SINCE;
+use kelson_model::backup_schedule::MANUAL;
 use kelson_model::backup_spec::{BACKUPS_SINCE, LOADS_SINCE};
+use kelson_model::backup_test::TESTS_SINCE;
 use kelson_model::capability::Capability;
 use kelson_model::cluster::CLUSTER;
 use kelson_model::code::Code;
@@ -115,6 +117,24 @@ fn check(state: &State, key: &ObjectKey, spec: &Value) -> Result<(), Refusal> {
     }
     if state.is_backup_store(key) && spec.pointer("/password/secretRef").is_some() {
         require(state, BACKUPS_SINCE, &format!("'kind' of {key}"))?;
+    }
+    // An older leader would report `manual` as an invalid schedule, and take no test.
+    let places = state.template_reader(key).pointers(spec);
+    let volumes = places
+        .iter()
+        .filter_map(|it| spec.pointer(it)?.get("volumes")?.as_array());
+    let own = (key.kind == CLUSTER || state.is_shared_volume(key)).then_some(spec);
+    for backup in volumes
+        .flatten()
+        .chain(own)
+        .filter_map(|it| it.get("backup"))
+    {
+        if backup.get("schedule").is_some_and(|it| it == MANUAL) {
+            require(state, TESTS_SINCE, &format!("'schedule: manual' of {key}"))?;
+        }
+        if backup.get("test").is_some() {
+            require(state, TESTS_SINCE, &format!("'backup.test' of {key}"))?;
+        }
     }
     if state.is_route(key)
         && let Ok(route) = RouteSpec::from_spec(&spec.clone().into())

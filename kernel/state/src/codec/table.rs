@@ -154,7 +154,7 @@ tables! {
     /// The addresses of live tasks.
     78 TaskAddresses "task addresses" &[4];
     /// The status of backups.
-    79 Backups "backups" &[4];
+    79 Backups "backups" &[4, 5];
     /// Calls to schedulers.
     80 Calls "calls of seats" &[2];
     /// Task messages not yet delivered to their scheduler.

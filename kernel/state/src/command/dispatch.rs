@@ -261,6 +261,9 @@ pub enum Command {
     /// Asks for a backup.
     #[serde(skip)]
     CreateBackup(kelson_model::backup_status::CreateBackup),
+    /// Asks for a restore test.
+    #[serde(skip)]
+    TestBackup(kelson_model::backup_test::TestBackup),
     /// Updates the status of an object's backups.
     #[serde(skip)]
     RecordBackups(backups::RecordBackups),
@@ -311,6 +314,7 @@ impl From<Request> for Command {
             Request::RestartWorkload(restart) => Self::RestartWorkload(restart),
             Request::UndoRollout(undo) => Self::UndoRollout(undo),
             Request::CreateBackup(create) => Self::CreateBackup(create),
+            Request::TestBackup(test) => Self::TestBackup(test),
             Request::SkipWorkload(skip) => Self::SkipWorkload(skip),
             Request::SetOverride(set) => Self::SetOverride(set),
             Request::AskFetch(ask) => Self::AskFetch(ask),
@@ -411,6 +415,7 @@ impl Command {
             Self::RecordFate(command) => Ok(record_revision_health::apply(state, context, command)),
             Self::RecordRouteStatuses(it) => Ok(record_route_statuses::apply(state, context, it)),
             Self::CreateBackup(command) => backups::create(state, context, command),
+            Self::TestBackup(command) => backups::test(state, context, command),
             Self::RecordBackups(command) => Ok(backups::record(state, context, command)),
             Self::DeclareAllLost(command) => declare_all_lost::apply(state, context, command),
             Self::SetConfig(command) => config::set(state, context, command),

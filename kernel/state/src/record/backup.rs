@@ -17,6 +17,8 @@ pub struct BackupRecord {
     pub requested: Index,
     /// The repository of a BackupStore or Cluster.
     pub repository: RepositoryStatus,
+    /// The same as `requested`, for a restore test.
+    pub test_requested: Index,
 }
 
 /// The status of a restic repository.

@@ -54,11 +54,24 @@ fn explain_series(status: &BackupStatus) -> Option<Explanation> {
     let (reason, what) = match (&status.error, status.due) {
         (Some(error), _) => ("BackupFailed", format!("failed: {error}")),
         (None, Some(due)) if status.late => ("BackupLate", format!("was due at {due}")),
-        _ => return None,
+        _ => return explain_test(status),
     };
     Some(explanation(
         reason,
         format!("the backup of {} {what}", status.subject()),
+    ))
+}
+
+fn explain_test(status: &BackupStatus) -> Option<Explanation> {
+    let test = &status.test;
+    let (reason, what) = match (&test.error, &test.waiting) {
+        (Some(error), _) => ("BackupTestFailed", format!("failed: {error}")),
+        (None, Some(why)) if test.late => ("BackupTestLate", format!("is late: {why}")),
+        _ => return None,
+    };
+    Some(explanation(
+        reason,
+        format!("the restore test of {} {what}", status.subject()),
     ))
 }
 

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use kelson_model::backup_spec::{BACKUP_STORE, BACKUPS_SINCE, BackupSpec, StoreSpec};
+use kelson_model::backup_spec::{BACKUP_STORE, BACKUPS_SINCE, BackupSpec, Retention, StoreSpec};
 use kelson_model::backup_status::BackupStatus;
 use kelson_model::cluster::CLUSTER;
 use kelson_model::code::Code;
@@ -128,6 +128,25 @@ impl State {
             .filter_map(|it| it.backup.as_deref())
             .find(|it| it.is_on())
             .cloned()
+    }
+
+    /// The retention that goes with [`Self::backup_spec`]. It is read from the specification,
+    /// since a stored template does not show which counts were omitted.
+    pub fn backup_retention(&self, key: &ObjectKey, volume: &str) -> Option<Retention> {
+        let spec = self.objects.get(key)?.spec.value();
+        if key.kind == CLUSTER || self.is_shared_volume(key) {
+            return spec.get("backup").map(Retention::declared);
+        }
+        let places = self.template_reader(key).pointers(&spec);
+        let volumes = places
+            .iter()
+            .filter_map(|it| spec.pointer(it)?.get("volumes")?.as_array());
+        volumes
+            .flatten()
+            .filter(|it| it.get("name").is_some_and(|name| name == volume))
+            .filter_map(|it| it.get("backup"))
+            .find(|it| it.get("store").is_some_and(|store| store != ""))
+            .map(Retention::declared)
     }
 
     /// The objects that may have backups.

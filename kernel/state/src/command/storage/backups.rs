@@ -1,10 +1,11 @@
-//! CreateBackup, a user's request, and RecordBackups, with which the leader reports on backups.
+//! A user's CreateBackup and TestBackup, and RecordBackups, with which the leader reports on both.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use kelson_model::backup_spec::BACKUP_STORE;
 use kelson_model::backup_status::{BackupStatus, CreateBackup};
+use kelson_model::backup_test::{RestoreResult, TestBackup};
 use kelson_model::code::Code;
 use kelson_model::id::Index;
 use kelson_model::object::ObjectKey;
@@ -63,6 +64,25 @@ pub(crate) fn create(
     Ok(context.done(None))
 }
 
+pub(crate) fn test(
+    state: &mut State,
+    context: &Context,
+    command: &TestBackup,
+) -> Result<Reply, Refusal> {
+    let key = &command.object;
+    let mut record = state.backups.get(key).cloned().unwrap_or_default();
+    if record.series.values().all(|it| it.last.is_none()) {
+        return Err(refusal(
+            Code::BackupRefused,
+            format!("cannot test the backups of {key}: it has none"),
+            "run `kelson backup create --wait` first; see `kelson backup status`",
+        ));
+    }
+    record.test_requested = context.index;
+    state.put_backups(key, record);
+    Ok(context.done(None))
+}
+
 pub(crate) fn record(state: &mut State, context: &Context, command: &RecordBackups) -> Reply {
     let key = &command.object;
     let mut record = state.backups.get(key).cloned().unwrap_or_default();
@@ -77,7 +97,14 @@ pub(crate) fn record(state: &mut State, context: &Context, command: &RecordBacku
         };
         let problems = |it: &Option<BackupStatus>| {
             it.as_ref()
-                .map(|it| (it.error.is_some(), it.late))
+                .map(|it| {
+                    (
+                        it.error.is_some(),
+                        it.late,
+                        it.test.error.is_some(),
+                        it.test.late,
+                    )
+                })
                 .unwrap_or_default()
         };
         if problems(&before) != problems(status) {
@@ -87,7 +114,9 @@ pub(crate) fn record(state: &mut State, context: &Context, command: &RecordBacku
             );
             affected.insert(key.clone());
         }
-        if let Some((reason, message)) = before.as_ref().zip(status.as_ref()).and_then(event) {
+        let change = before.as_ref().zip(status.as_ref());
+        let events = [change.and_then(event), change.and_then(test_event)];
+        for (reason, message) in events.into_iter().flatten() {
             state.push_event(context.event(reason, Some(key), message));
         }
     }
@@ -97,6 +126,13 @@ pub(crate) fn record(state: &mut State, context: &Context, command: &RecordBacku
         .all(|it| it.served >= record.requested)
     {
         record.requested = Index(0);
+    }
+    if record
+        .series
+        .values()
+        .all(|it| it.test.served >= record.test_requested)
+    {
+        record.test_requested = Index(0);
     }
     state.put_backups(key, record);
     for key in affected {
@@ -132,4 +168,27 @@ fn event((before, after): (&BackupStatus, &BackupStatus)) -> Option<(&'static st
         "BackupCompleted",
         format!("backup {} of {subject} is complete", last.id),
     ))
+}
+
+fn test_event((before, after): (&BackupStatus, &BackupStatus)) -> Option<(&'static str, String)> {
+    let (subject, before, after) = (after.subject(), &before.test, &after.test);
+    let is_answer = after.served > before.served;
+    if let Some(error) = &after.error {
+        let message = format!("the restore test of {subject} failed: {error}");
+        return (is_answer || before.error.is_none()).then_some(("BackupTestFailed", message));
+    }
+    if after.late && !before.late {
+        let message = format!("the restore test of {subject} is late");
+        return Some(("BackupTestLate", message));
+    }
+    let last = after.last.as_ref().filter(|_| after.last != before.last)?;
+    let is_new = before.last.as_ref().map(|it| it.result) != Some(last.result);
+    let note = last.note.as_ref().map(|it| format!(": {it}"));
+    let message = format!(
+        "backup {} of {subject} was restored in a test{}",
+        last.backup,
+        note.unwrap_or_default()
+    );
+    let is_notable = is_answer || is_new || before.error.is_some() || before.late;
+    (is_notable && last.result != RestoreResult::Restored).then_some(("BackupTested", message))
 }

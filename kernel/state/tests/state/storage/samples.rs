@@ -1,6 +1,7 @@
 //! Samples of backups, moves, restores and rollbacks for the codec's tests.
 
 use kelson_model::access::Role;
+use kelson_model::backup_test::TestBackup;
 use kelson_model::capability::Capability;
 use kelson_model::id::{Index, VolumeId};
 use kelson_model::quantity::Bytes;
@@ -23,6 +24,9 @@ pub(crate) fn commands() -> impl Iterator<Item = Command> {
     backups::commands().into_iter().chain([
         change(json!({"restore": restore})),
         Command::AdvanceVolumes(report),
+        Command::TestBackup(TestBackup {
+            object: service("db"),
+        }),
         crate::tasks::workload_record::undo("web", 2, 1),
         config::set("log-sink/logs", None),
         config::report(7),

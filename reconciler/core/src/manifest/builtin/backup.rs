@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use kelson_model::backup_schedule::Schedule;
+use kelson_model::backup_schedule::{MANUAL, Schedule};
 use kelson_model::backup_spec::{BACKUP_STORE, BackupSpec, StoreSpec};
 use kelson_model::cluster::CLUSTER;
 use kelson_model::code::Code;
@@ -74,6 +74,14 @@ pub(super) fn cluster_backup_schema() -> Value {
         "The password of the control plane's repository: at least 12 ASCII characters, and not the store's. Keep a copy outside the cluster.",
     );
     fields.insert("password".to_owned(), password);
+    let test = json!({
+        "description": "The restore test, which downloads and decodes the newest backup.",
+        "type": "object", "additionalProperties": false,
+        "properties": {
+            "schedule": {"description": "As for backups; manual turns scheduled tests off. Default: a week after the previous test.", "type": "string", "maxLength": 200},
+        },
+    });
+    fields.insert("test".to_owned(), test);
     json!({
         "description": "Backs up the control plane, with the secret keys and the CA key.",
         "type": "object", "additionalProperties": false, "required": ["store", "password"], "properties": fields,
@@ -146,20 +154,33 @@ pub fn check_backups(loaded: &mut LoadedCommit, kinds: &Kinds, tenancy: &Tenancy
         }
         let mut by_name = BTreeMap::new();
         for (at, name, backup) in backups_of(desired, kinds) {
-            if !backup.schedule.is_empty()
-                && let Err(why) = backup.schedule.parse::<Schedule>()
-            {
-                faults.push(invalid(
-                    format!("{at}/schedule"),
-                    &why,
-                    "write \"30 2 * * *\", \"@hourly\" or \"@every 15m\"",
-                ));
+            let test = backup.test.clone().unwrap_or_default();
+            for (field, schedule, timeout) in [
+                ("", &backup.schedule, backup.timeout),
+                ("/test", &test.schedule, test.timeout),
+            ] {
+                if !["", MANUAL].contains(&schedule.as_str())
+                    && let Err(why) = schedule.parse::<Schedule>()
+                {
+                    faults.push(invalid(
+                        format!("{at}{field}/schedule"),
+                        &why,
+                        "write \"30 2 * * *\", \"@hourly\", \"@every 15m\" or manual",
+                    ));
+                }
+                if timeout.is_some_and(|it| it.0 == 0) {
+                    faults.push(invalid(
+                        format!("{at}{field}/timeout"),
+                        "is 0",
+                        "write a duration such as 6h",
+                    ));
+                }
             }
-            if backup.timeout.is_some_and(|it| it.0 == 0) {
+            if test.command.is_none() && !test.args.is_empty() {
                 faults.push(invalid(
-                    format!("{at}/timeout"),
-                    "is 0",
-                    "write a duration such as 6h",
+                    format!("{at}/test/args"),
+                    "needs a command",
+                    "set `command` beside it",
                 ));
             }
             if backup.dump.is_some() && !backup.exclude.is_empty() {

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use kelson_model::backup_schedule::MANUAL;
 use kelson_model::backup_spec::{BackupSpec, Retention};
 use kelson_model::cluster::CLUSTER;
 use kelson_model::object::ObjectKey;
@@ -11,6 +12,12 @@ use serde_json::Value;
 use super::effect::{Effect, EffectKind};
 use super::volumes::{templates, volumes_of};
 use crate::manifest::Kinds;
+
+/// What protects a piece of data.
+struct Setting {
+    keep: Retention,
+    is_manual: bool,
+}
 
 pub(super) fn of_update(key: &ObjectKey, specs: [&Value; 2], kinds: &Kinds) -> Vec<Effect> {
     let [before, after] = specs.map(|spec| settings(key, spec, kinds));
@@ -22,12 +29,12 @@ pub(super) fn of_update(key: &ObjectKey, specs: [&Value; 2], kinds: &Kinds) -> V
                 EffectKind::RemovesProtection,
                 format!("{data} is no longer backed up"),
             ),
-            Some(new) => match lowered(old, new) {
+            Some(new) => match lowered(old.keep, new.keep) {
                 Some(counts) => (
                     EffectKind::ExpiresBackups,
                     format!("backups of {data} expire, because `keep` lowers {counts}"),
                 ),
-                None if new.schedule.is_empty() && !old.schedule.is_empty() => (
+                None if new.is_manual && !old.is_manual => (
                     EffectKind::RemovesProtection,
                     format!("{data} is no longer backed up on a schedule"),
                 ),
@@ -40,10 +47,14 @@ pub(super) fn of_update(key: &ObjectKey, specs: [&Value; 2], kinds: &Kinds) -> V
 }
 
 /// Describes each piece of an object's data, with its backup setting if that is on.
-fn settings(key: &ObjectKey, spec: &Value, kinds: &Kinds) -> BTreeMap<String, Option<BackupSpec>> {
+fn settings(key: &ObjectKey, spec: &Value, kinds: &Kinds) -> BTreeMap<String, Option<Setting>> {
     let setting = |owner: &Value| {
-        let backup = BackupSpec::deserialize(owner.get("backup")?);
-        backup.ok().filter(BackupSpec::is_on)
+        let written = owner.get("backup")?;
+        let backup = BackupSpec::deserialize(written).ok();
+        backup.filter(BackupSpec::is_on).map(|it| Setting {
+            keep: Retention::declared(written),
+            is_manual: it.schedule == MANUAL,
+        })
     };
     if key.kind == CLUSTER {
         return BTreeMap::from([("the control plane".to_owned(), setting(spec))]);
@@ -51,7 +62,7 @@ fn settings(key: &ObjectKey, spec: &Value, kinds: &Kinds) -> BTreeMap<String, Op
     if kinds.is_volume(&key.kind) {
         return BTreeMap::from([(key.to_string(), setting(spec))]);
     }
-    let mut all: BTreeMap<String, Option<BackupSpec>> = BTreeMap::new();
+    let mut all: BTreeMap<String, Option<Setting>> = BTreeMap::new();
     for (_, template) in templates(&key.kind, spec, kinds) {
         for (name, volume) in volumes_of(template) {
             // As in the kernel, the first setting covers all volumes of the name.
@@ -63,9 +74,8 @@ fn settings(key: &ObjectKey, spec: &Value, kinds: &Kinds) -> BTreeMap<String, Op
 }
 
 /// Lists the retention counts that fall.
-fn lowered(old: &BackupSpec, new: &BackupSpec) -> Option<String> {
-    let [old, new] = [old, new].map(|it| {
-        let keep = it.keep.unwrap_or(Retention::STANDARD);
+fn lowered(old: Retention, new: Retention) -> Option<String> {
+    let [old, new] = [old, new].map(|keep| {
         [
             ("last", keep.last.max(1)),
             ("hourly", keep.hourly),

@@ -6,6 +6,7 @@ use kelson_model::access::Role;
 use kelson_model::agent::ProxyReport;
 use kelson_model::alert::AlertSeverity;
 use kelson_model::backup_status::CreateBackup;
+use kelson_model::backup_test::TestBackup;
 use kelson_model::enrol::Joining;
 use kelson_model::framework::FrameworkFailureCause;
 use kelson_model::id::{Digest, Index, TaskId, VolumeId};
@@ -234,6 +235,7 @@ generators! { it;
     ChangeVolumes 20 => it.volume_change();
     AdvanceVolumes 30 => it.volume_progress();
     CreateBackup 2 => CreateBackup { object: it.key() };
+    TestBackup 2 => TestBackup { object: it.key() };
     RecordBackups 2 => it.backups();
     SetConfig 2 => SetConfig {
         key: "log-sink/logs".to_owned(),
