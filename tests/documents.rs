@@ -83,7 +83,9 @@ fn every_error_page_has_its_parts_and_stands_in_its_part_of_the_index() {
 /// All documents for readers.
 fn documents() -> Vec<PathBuf> {
     let mut all = files(&root().join("docs"), ".md");
+    all.extend(files(&root().join("decisions"), ".md"));
     all.extend(["README.md", "ARCHITECTURE.md", "CONTRIBUTING.md"].map(|name| root().join(name)));
+    all.push(root().join("tools/bench/RESULTS.md"));
     all
 }
 
@@ -187,8 +189,9 @@ fn the_page_of_faults_quotes_what_the_sources_say() {
 
 #[test]
 fn only_the_upgrade_pages_name_releases_and_cluster_versions() {
-    const EXEMPT: [&str; 8] = [
-        "docs/decisions",
+    const EXEMPT: [&str; 9] = [
+        "decisions",
+        "tools/bench/RESULTS.md",
         "docs/reference/compatibility.md",
         "docs/operate/upgrade.md",
         // Generated.

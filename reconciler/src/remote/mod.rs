@@ -17,7 +17,7 @@
 //! them.
 //!
 //! Read next: `fetch.rs`, then `mirror.rs` (storage) and `git_credentials.rs` (network).
-//! docs/decisions/0038-the-systems-git.md explains why the system's git is used.
+//! decisions/0038-the-systems-git.md explains why the system's git is used.
 
 mod directories;
 mod error;

@@ -1,4 +1,4 @@
-//! Generates the tables of `docs/performance.md` from the stored results.
+//! Generates the tables of `tools/bench/RESULTS.md` from the stored results.
 //!
 //! *Format:* a line `<!-- results: NAME NAME -->` starts a table of those results, and
 //! `<!-- end of results -->` ends it. A table has every measure, and every missed goal of a
@@ -11,7 +11,7 @@ use serde::Deserialize;
 
 use crate::measure::{Bound, Figure, Goal, Measure};
 
-const PAGE: &str = "docs/performance.md";
+const PAGE: &str = "tools/bench/RESULTS.md";
 const START: &str = "<!-- results: ";
 const END: &str = "<!-- end of results -->";
 const HEADINGS: [&str; 6] = [
