@@ -35,7 +35,7 @@ pub use security::{
 };
 pub use values::{id, quantity, resources, spec, text, time};
 pub use workloads::{
-    autoscale, backup_schedule, backup_spec, backup_status, backup_test, capability, certification,
-    framework, image_pins, interpolation, lifecycle, limits, object, restart, task, template,
-    template_fields, template_reader, volume, volume_transfer, workload_record,
+    autoscale, backup_schedule, backup_spec, backup_status, backup_store, backup_test, capability,
+    certification, framework, image_pins, interpolation, lifecycle, limits, object, restart, task,
+    template, template_fields, template_reader, volume, volume_transfer, workload_record,
 };

@@ -75,6 +75,7 @@ impl Command {
             }
             Self::DeclareSource(declare) => declare.object.key.to_string(),
             Self::RemoveObject(remove) => remove.object.to_string(),
+            Self::AcceptRepository(accept) => accept.object.to_string(),
             Self::CreateBackup(create) => create.object.to_string(),
             Self::TestBackup(test) => test.object.to_string(),
             Self::RestartWorkload(restart) => restart.object.to_string(),
@@ -204,6 +205,7 @@ impl Command {
             | Self::ChangeWorkloadCa(_)
             | Self::RecordShipping(_)
             | Self::RecordBackups(_)
+            | Self::RecordRepository(_)
             | Self::DeclareAllLost(_)
             | Self::SetClusterVersion(_)
             | Self::SetClock(_)

@@ -552,6 +552,9 @@ impl Command {
                 AccessScope::In(skip.object.namespace.clone()),
             ),
             Self::TestBackup(it) => (Role::Operator, AccessScope::In(it.object.namespace.clone())),
+            Self::AcceptRepository(it) => {
+                (Role::Operator, AccessScope::In(it.object.namespace.clone()))
+            }
             Self::CreateBackup(it) => {
                 (Role::Operator, AccessScope::In(it.object.namespace.clone()))
             }
@@ -671,6 +674,7 @@ impl Command {
             | Self::ChangeWorkloadCa(_)
             | Self::RecordShipping(_)
             | Self::RecordBackups(_)
+            | Self::RecordRepository(_)
             | Self::DeclareAllLost(_)
             | Self::RecordMember(_)
             | Self::AcknowledgeCaRotation(_)

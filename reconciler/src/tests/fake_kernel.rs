@@ -92,6 +92,7 @@ fn name_of(request: &Request) -> &'static str {
         Request::SetField(_) => "set",
         Request::StopTask(_) | Request::RestartWorkload(_) | Request::UndoRollout(_) => "stop",
         Request::Confirm(_) => "confirm",
+        Request::AcceptRepository(_) => "backup",
         Request::CreateBackup(_) | Request::TestBackup(_) => "backup",
         Request::SetNamespace(_) => "namespace",
         Request::DrainAgent(_)

@@ -4,8 +4,8 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, Result};
 use clap::Args;
-use kelson_model::backup_spec::store_location;
 use kelson_model::backup_status::Backup;
+use kelson_model::backup_store::store_location;
 use kelson_model::object::Namespace;
 use kelson_restic::{Access, CONTROL_PLANE_FILE, Launcher, Repository};
 use tempfile::TempDir;

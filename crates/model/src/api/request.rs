@@ -98,6 +98,8 @@ pub enum Request {
     RestartWorkload(RestartWorkload),
     /// Returns a workload to an earlier generation.
     UndoRollout(crate::rollback::UndoRollout),
+    /// Accepts a lost, replaced or new repository of backups.
+    AcceptRepository(crate::backup_store::AcceptRepository),
     /// Starts a backup.
     CreateBackup(crate::backup_status::CreateBackup),
     /// Starts a restore test.

@@ -4,6 +4,7 @@ pub mod autoscale;
 pub mod backup_schedule;
 pub mod backup_spec;
 pub mod backup_status;
+pub mod backup_store;
 pub mod backup_test;
 pub mod capability;
 pub mod certification;

@@ -3,12 +3,13 @@
 use kelson_model::backup_status::{
     BackupMethod, BackupProgress, BackupStatus, CompletedBackup, CreateBackup,
 };
+use kelson_model::backup_store::AcceptRepository;
 use kelson_model::backup_test::{
     BackupTestStatus, CompletedRestore, RestoreResult, RunningTest, TestBackup,
 };
 
-use crate::command::{DeclareAllLost, RecordBackups};
-use crate::record::{BackupRecord, RepositoryStatus};
+use crate::command::{DeclareAllLost, RecordBackups, RecordRepository};
+use crate::record::{BackupRecord, KnownRepository, RepositoryStatus};
 
 numbers!(BackupMethod, "method of a backup" { 0 = Live, 1 = Quiesced, 2 = Dump, 3 = Snapshot });
 numbers!(RestoreResult, "result of a restore" { 0 = Restored, 1 = Passed, 2 = FilesOnly });
@@ -18,6 +19,7 @@ form!(BackupRecord {
     requested,
     repository,
     test_requested since 5,
+    known since 5,
 });
 form!(RepositoryStatus {
     location,
@@ -79,3 +81,11 @@ form!(RecordBackups {
     repository
 });
 form!(DeclareAllLost { agents });
+form!(KnownRepository {
+    location,
+    id,
+    cluster,
+    accepted
+});
+form!(AcceptRepository { object });
+form!(RecordRepository { object, known });

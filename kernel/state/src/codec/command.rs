@@ -143,6 +143,8 @@ commands! {
     131 RecordBackups "recordBackups" &[4, 5];
     132 DeclareAllLost "declareAllLost" &[4];
     133 TestBackup "testBackup" &[5];
+    138 AcceptRepository "acceptRepository" &[5];
+    139 RecordRepository "recordRepository" &[5];
     140 SetConfig "setConfig" &[4];
     141 RecordShipping "recordShipping" &[4];
     150 SetVirtualIpRange "setVirtualIpRange" &[3];

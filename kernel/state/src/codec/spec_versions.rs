@@ -6,6 +6,7 @@
 use kelson_model::autoscale::AUTOSCALE_SINCE;
 use kelson_model::backup_schedule::MANUAL;
 use kelson_model::backup_spec::{BACKUPS_SINCE, LOADS_SINCE};
+use kelson_model::backup_store::REPOSITORY_IDS_SINCE;
 use kelson_model::backup_test::TESTS_SINCE;
 use kelson_model::capability::Capability;
 use kelson_model::cluster::CLUSTER;
@@ -135,6 +136,13 @@ fn check(state: &State, key: &ObjectKey, spec: &Value) -> Result<(), Refusal> {
         if backup.get("test").is_some() {
             require(state, TESTS_SINCE, &format!("'backup.test' of {key}"))?;
         }
+    }
+    if state.is_backup_store(key) && spec.pointer("/credentials/sessionToken").is_some() {
+        require(
+            state,
+            REPOSITORY_IDS_SINCE,
+            &format!("'sessionToken' of {key}"),
+        )?;
     }
     if state.is_route(key)
         && let Ok(route) = RouteSpec::from_spec(&spec.clone().into())

@@ -31,7 +31,7 @@ use crate::command::sources::{
 };
 use crate::command::storage::{
     advance_volumes, backups, change_volumes, delete_volume, forget_blobs, record_blobs,
-    record_volumes,
+    record_volumes, repositories,
 };
 use crate::command::tasks::{
     enforce_quota, move_tasks, preempt, record_statuses, record_task_messages, restart_workload,
@@ -267,6 +267,12 @@ pub enum Command {
     /// Updates the status of an object's backups.
     #[serde(skip)]
     RecordBackups(backups::RecordBackups),
+    /// Accepts a lost, replaced or new repository of backups.
+    #[serde(skip)]
+    AcceptRepository(kelson_model::backup_store::AcceptRepository),
+    /// Remembers the repository that a backup went to.
+    #[serde(skip)]
+    RecordRepository(repositories::RecordRepository),
     /// Forgets the nodes and volumes of a restored cluster.
     #[serde(skip)]
     DeclareAllLost(declare_all_lost::DeclareAllLost),
@@ -313,6 +319,7 @@ impl From<Request> for Command {
             Request::CallFramework(call) => Self::CallFramework(call.into()),
             Request::RestartWorkload(restart) => Self::RestartWorkload(restart),
             Request::UndoRollout(undo) => Self::UndoRollout(undo),
+            Request::AcceptRepository(accept) => Self::AcceptRepository(accept),
             Request::CreateBackup(create) => Self::CreateBackup(create),
             Request::TestBackup(test) => Self::TestBackup(test),
             Request::SkipWorkload(skip) => Self::SkipWorkload(skip),
@@ -417,6 +424,8 @@ impl Command {
             Self::CreateBackup(command) => backups::create(state, context, command),
             Self::TestBackup(command) => backups::test(state, context, command),
             Self::RecordBackups(command) => Ok(backups::record(state, context, command)),
+            Self::AcceptRepository(command) => repositories::accept(state, context, command),
+            Self::RecordRepository(command) => Ok(repositories::record(state, context, command)),
             Self::DeclareAllLost(command) => declare_all_lost::apply(state, context, command),
             Self::SetConfig(command) => config::set(state, context, command),
             Self::RecordShipping(command) => Ok(config::record_shipping(state, context, command)),

@@ -63,6 +63,7 @@ pub use self::storage::backups::RecordBackups;
 pub use self::storage::forget_blobs::ForgetBlobs;
 pub use self::storage::record_blobs::RecordBlobs;
 pub use self::storage::record_volumes::RecordVolumes;
+pub use self::storage::repositories::RecordRepository;
 pub use self::tasks::enforce_quota::EnforceQuota;
 pub use self::tasks::preempt::Preempt;
 pub use self::tasks::record_statuses::RecordStatuses;

@@ -17,8 +17,23 @@ pub struct BackupRecord {
     pub requested: Index,
     /// The repository of a BackupStore or Cluster.
     pub repository: RepositoryStatus,
+    /// Which repository that is.
+    pub known: KnownRepository,
     /// The same as `requested`, for a restore test.
     pub test_requested: Index,
+}
+
+/// The repository that a BackupStore or Cluster last had a backup in.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct KnownRepository {
+    /// The location of its store.
+    pub location: String,
+    /// restic's ID of it; empty from an acceptance until the next backup.
+    pub id: String,
+    /// The ID of the cluster that took that backup.
+    pub cluster: String,
+    /// The entry in which a user last accepted what the store holds; 0 without one.
+    pub accepted: Index,
 }
 
 /// The status of a restic repository.

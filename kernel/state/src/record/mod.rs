@@ -24,7 +24,7 @@ pub use self::access::{
 };
 pub use self::acme::{AcmeRecord, IssuedCertificate, OrderFailure};
 pub use self::agent::{Agent, Claim, Cordon, Drain, HeldDevice};
-pub use self::backup::{BackupRecord, RepositoryStatus, SeriesName};
+pub use self::backup::{BackupRecord, KnownRepository, RepositoryStatus, SeriesName};
 pub use self::cluster::{Client, MemberRecord, NamespaceRecord, Staged};
 pub use self::config::{ConfigContent, ConfigRecord};
 pub use self::framework::{

@@ -3,8 +3,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use kelson_model::backup_spec::{BACKUP_STORE, BACKUPS_SINCE, BackupSpec, Retention, StoreSpec};
+use kelson_model::backup_spec::{BACKUP_STORE, BACKUPS_SINCE, BackupSpec, Retention};
 use kelson_model::backup_status::BackupStatus;
+use kelson_model::backup_store::StoreSpec;
 use kelson_model::cluster::CLUSTER;
 use kelson_model::code::Code;
 use kelson_model::declared::Tenancy;

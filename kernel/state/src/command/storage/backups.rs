@@ -12,7 +12,7 @@ use kelson_model::object::ObjectKey;
 use kelson_model::request::Refusal;
 
 use crate::context::Context;
-use crate::record::{RepositoryStatus, SeriesName};
+use crate::record::{KnownRepository, RepositoryStatus, SeriesName};
 use crate::reply::{Reply, refusal};
 use crate::state::State;
 
@@ -90,6 +90,10 @@ pub(crate) fn record(state: &mut State, context: &Context, command: &RecordBacku
     let mut affected =
         BTreeSet::from_iter((record.repository != *command.repository).then(|| key.clone()));
     record.repository.clone_from(&command.repository);
+    // The object no longer has a repository.
+    if record.repository.location.is_empty() {
+        record.known = KnownRepository::default();
+    }
     for (name, status) in &command.series {
         let before = match status {
             Some(status) => record.series.insert(name.clone(), status.clone()),

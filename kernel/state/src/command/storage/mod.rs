@@ -7,3 +7,4 @@ pub(super) mod delete_volume;
 pub(super) mod forget_blobs;
 pub(super) mod record_blobs;
 pub(super) mod record_volumes;
+pub(super) mod repositories;

@@ -3,13 +3,15 @@
 use kelson_model::access::Role;
 use kelson_model::agent::AgentState;
 use kelson_model::backup_status::CreateBackup;
+use kelson_model::backup_store::AcceptRepository;
 use kelson_model::code::Code;
 use kelson_model::id::{AgentId, TaskId};
 use kelson_model::object::{Health, ObjectKey};
 use kelson_model::request::SetField;
 use kelson_model::task::TaskState;
 use kelson_state::assignment::{AssignedAction, assignment};
-use kelson_state::command::{Command, DeclareAllLost, RecordBackups};
+use kelson_state::command::{Command, DeclareAllLost, RecordBackups, RecordRepository};
+use kelson_state::record::KnownRepository;
 use kelson_state::report::object_status;
 use serde_json::{Value, json};
 
@@ -17,7 +19,7 @@ use crate::support::sources::{SHOP, declaring, with_shop};
 use crate::support::world::{World, desired, ns, service, spec, with_volume};
 
 /// Samples for the codec's tests.
-pub(crate) fn commands() -> [Command; 3] {
+pub(crate) fn commands() -> [Command; 5] {
     let status = json!({
         "object": service("db"), "volume": "data", "slot": 0, "store": "offsite", "schedule": "@daily",
         "due": 5, "error": "the store is full", "running": {"done": 1, "total": 2}, "late": true, "served": 3,
@@ -35,6 +37,18 @@ pub(crate) fn commands() -> [Command; 3] {
         }),
         Command::CreateBackup(CreateBackup {
             object: service("db"),
+        }),
+        Command::AcceptRepository(AcceptRepository {
+            object: store("default"),
+        }),
+        Command::RecordRepository(RecordRepository {
+            object: store("default"),
+            known: Box::new(KnownRepository {
+                location: "file:///mnt/backup".to_owned(),
+                id: "1f".to_owned(),
+                cluster: "one".to_owned(),
+                accepted: kelson_model::id::Index(3),
+            }),
         }),
         Command::DeclareAllLost(DeclareAllLost {
             agents: vec![AgentId(1)],
@@ -61,7 +75,7 @@ fn running_db() -> (World, TaskId) {
 
 #[test]
 fn backup_changes_no_template_id_and_never_reaches_an_agent() {
-    let ((mut world, task), [_, create, _]) = (running_db(), commands());
+    let ((mut world, task), [_, create, ..]) = (running_db(), commands());
     let mut db = with_volume(spec("a", 1), 1);
     for name in ["", "offsite"] {
         assert_eq!(world.refused(create.clone()).code, Code::BackupRefused);

@@ -3,7 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use kelson_model::backup_schedule::{MANUAL, Schedule};
-use kelson_model::backup_spec::{BACKUP_STORE, BackupSpec, StoreSpec};
+use kelson_model::backup_spec::{BACKUP_STORE, BackupSpec};
+use kelson_model::backup_store::StoreSpec;
 use kelson_model::cluster::CLUSTER;
 use kelson_model::code::Code;
 use kelson_model::declared::Tenancy;
@@ -37,13 +38,17 @@ pub(crate) fn store_schema() -> Value {
         "type": "object", "additionalProperties": false, "required": ["url", "password"],
         "properties": {
             "url": text("s3://BUCKET/PREFIX or file:///PATH. Each namespace has a restic repository below it.", 1024),
-            "endpoint": text("The S3 server, such as https://s3.eu-west-1.amazonaws.com. Required for s3.", 300),
+            "endpoint": text("The S3 server, such as https://s3.eu-west-1.amazonaws.com. A host name that starts with the bucket selects virtual-hosted addressing. Required for s3.", 300),
             "region": text("The S3 region. Default: asked from the server.", 64),
             "ca": text("PEM certificates that verify the endpoint. Default: the node's.", 16_384),
             "credentials": {
                 "description": "The S3 keys. Required for s3.",
                 "type": "object", "additionalProperties": false, "required": ["accessKey", "secretKey"],
-                "properties": {"accessKey": secret("The access key ID."), "secretKey": secret("The secret access key.")},
+                "properties": {
+                    "accessKey": secret("The access key ID."),
+                    "secretKey": secret("The secret access key."),
+                    "sessionToken": secret("The session token of temporary credentials."),
+                },
             },
             "password": secret("The password that encrypts the repository."),
             "readOnly": {"description": "Only list and restore, as for the backups of another cluster.", "type": "boolean"},

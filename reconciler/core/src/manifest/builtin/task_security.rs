@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use kelson_model::backup_spec::StoreSpec;
+use kelson_model::backup_store::StoreSpec;
 use kelson_model::code::Code;
 use kelson_model::declared::Tenancy;
 use kelson_model::grants::missing_grants;

@@ -3,7 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use kelson_model::backup_spec::StoreSpec;
+use kelson_model::backup_store::StoreSpec;
 use kelson_model::grants::missing_grants;
 use kelson_model::namespace::{NAMESPACE, declared_namespace};
 use kelson_model::object::{Namespace, ObjectKey};

@@ -6,6 +6,7 @@ use kelson_model::access::Role;
 use kelson_model::agent::ProxyReport;
 use kelson_model::alert::AlertSeverity;
 use kelson_model::backup_status::CreateBackup;
+use kelson_model::backup_store::AcceptRepository;
 use kelson_model::backup_test::TestBackup;
 use kelson_model::enrol::Joining;
 use kelson_model::framework::FrameworkFailureCause;
@@ -29,10 +30,10 @@ use kelson_state::command::{
     EndProbation, EnforceQuota, FailFramework, ForgetBlobs, GrantRole, HealTasks, IsolateWorkload,
     LockOut, Preempt, ProcessAgentDeadlines, RecordAcme, RecordAgentDrift, RecordAlerts,
     RecordAudit, RecordBlobs, RecordMember, RecordNodeHealth, RecordNotified, RecordProxy,
-    RecordRouteStatuses, RecordShipping, RecordTaskAccess, RecordTaskMessages, RecordUnknownTasks,
-    RecordVolumes, RemoveMember, RevokeRole, RevokeToken, RotateCa, Scale, SetClock,
-    SetClusterVersion, SetConfig, SetNetworkFault, SetProvider, TaskMessageUpdate, TaskTool,
-    Unlock, UpgradeFramework, UseToken,
+    RecordRepository, RecordRouteStatuses, RecordShipping, RecordTaskAccess, RecordTaskMessages,
+    RecordUnknownTasks, RecordVolumes, RemoveMember, RevokeRole, RevokeToken, RotateCa, Scale,
+    SetClock, SetClusterVersion, SetConfig, SetNetworkFault, SetProvider, TaskMessageUpdate,
+    TaskTool, Unlock, UpgradeFramework, UseToken,
 };
 use kelson_state::object::Status;
 use kelson_state::record::{
@@ -236,6 +237,8 @@ generators! { it;
     AdvanceVolumes 30 => it.volume_progress();
     CreateBackup 2 => CreateBackup { object: it.key() };
     TestBackup 2 => TestBackup { object: it.key() };
+    AcceptRepository 1 => AcceptRepository { object: it.key() };
+    RecordRepository 1 => RecordRepository { object: it.key(), known: Box::default() };
     RecordBackups 2 => it.backups();
     SetConfig 2 => SetConfig {
         key: "log-sink/logs".to_owned(),
