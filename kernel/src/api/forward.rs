@@ -150,6 +150,7 @@ mod tests {
             name: "oidc:alice".to_owned(),
             proof: CallerCredential::Provided {
                 groups: groups.collect(),
+                has_unlisted_groups: false,
                 until: WallTime(0),
             },
             from: [127, 0, 0, 1].into(),

@@ -10,6 +10,8 @@ mod edits;
 mod sources;
 mod volumes;
 
+mod lockouts;
+
 use core::net::IpAddr;
 
 use kelson_model::access::{Role, Subject};
@@ -76,6 +78,9 @@ pub enum CallerCredential {
     Provided {
         /// The user's groups.
         groups: Vec<Subject>,
+        /// Whether the user has groups that the token does not list.
+        #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+        has_unlisted_groups: bool,
         /// When the token expires.
         until: WallTime,
     },
@@ -116,22 +121,6 @@ impl Known {
         match &self.proof {
             CallerCredential::Provided { groups, .. } => groups,
             CallerCredential::Certificate { .. } | CallerCredential::Token(_) => &[],
-        }
-    }
-
-    /// Whether a lock on `subject` applies to this identity or one of its groups. Names from an
-    /// identity provider match in any letter case, which users can often choose at login.
-    pub fn matches_lock(&self, subject: &Subject) -> bool {
-        fn folded(name: &str) -> impl Iterator<Item = char> {
-            name.chars().flat_map(char::to_lowercase)
-        }
-        let CallerCredential::Provided { groups, .. } = &self.proof else {
-            return self.name == subject.as_str();
-        };
-        let matches = |name: &str| folded(name).eq(folded(subject.as_str()));
-        match subject.as_str().starts_with(Subject::GROUP_PREFIX) {
-            true => groups.iter().map(Subject::as_str).any(matches),
-            false => matches(&self.name),
         }
     }
 
@@ -280,7 +269,12 @@ impl Authorizer<'_> {
                 if *place != AccessScope::Unscoped || roles != [Role::Member] {
                     self.ensure_not_removed(known)?;
                 }
-                find_binding(&known.name, &self.rights(known)?, roles, place).map(drop)
+                let rights = self.rights(known)?;
+                let found = find_binding(&known.name, &rights, roles, place).map(drop);
+                found.map_err(|it| match known.has_unlisted_groups() {
+                    true => lockouts::unlisted_groups(it),
+                    false => it,
+                })
             }
         }
     }
@@ -361,32 +355,6 @@ impl Authorizer<'_> {
         let own = tokens.filter(|token| token.name == who.as_str());
         let own = own.filter_map(|token| self.token_binding(token.id));
         own.chain(self.granted(who)).collect()
-    }
-
-    fn ensure_not_locked_out(&self, known: &Known) -> Result<(), Refusal> {
-        let is_out = |name: &&str| {
-            let lockout = self.state.lockouts.get(*name);
-            lockout.is_some_and(|lockout| !lockout.has_expired(self.wall))
-        };
-        let locked = match known.proof {
-            CallerCredential::Provided { .. } => {
-                let locks = self.state.lockouts.keys();
-                let locks = locks.filter(|subject| known.matches_lock(subject));
-                locks.map(Subject::as_str).find(is_out)
-            }
-            CallerCredential::Certificate { .. } | CallerCredential::Token(_) => {
-                Some(known.name.as_str()).filter(is_out)
-            }
-        };
-        let Some(name) = locked else {
-            return Ok(());
-        };
-        let message = format!("{name} is locked out");
-        Err(refusal(
-            Code::LockedOut,
-            message,
-            "ask an administrator of the cluster",
-        ))
     }
 
     fn ensure_not_removed(&self, known: &Known) -> Result<(), Refusal> {

@@ -10,8 +10,6 @@ use super::signatures::{ALGORITHMS, use_ring};
 
 /// Maximum size of a token.
 const MAX_TOKEN: usize = 16 << 10;
-/// Maximum groups read from a token.
-const MAX_GROUPS: usize = 500;
 /// The allowed clock skew between the provider and members, in seconds.
 const LEEWAY: u64 = 60;
 
@@ -24,7 +22,7 @@ pub struct ExpectedClaims {
     pub audience: String,
     /// The claim that holds the user's name.
     pub name_claim: String,
-    /// The claim that holds their groups.
+    /// The claim that holds their groups. Dots descend into objects, also in `name_claim`.
     pub groups_claim: String,
 }
 
@@ -35,6 +33,8 @@ pub struct OidcIdentity {
     pub name: String,
     /// The groups.
     pub groups: Vec<String>,
+    /// Whether the user has groups that the token does not list.
+    pub has_unlisted_groups: bool,
     /// The expiry, including the leeway.
     pub until: WallTime,
 }
@@ -109,7 +109,7 @@ impl OidcIdentity {
         if expected.name_claim == "email" && is_unverified {
             return Err(missing("verified email"));
         }
-        let name = claims.get(&expected.name_claim).and_then(Value::as_str);
+        let name = find(&claims, &expected.name_claim).and_then(Value::as_str);
         let name = name.filter(|name| !name.is_empty());
         // A NumericDate may have a fraction. The cast saturates.
         let until = claims
@@ -117,11 +117,13 @@ impl OidcIdentity {
             .and_then(Value::as_f64)
             .map(|it| it as u64);
         let until = until.ok_or_else(|| missing("exp"))?.saturating_add(LEEWAY);
+        let (groups, has_unlisted_groups) = groups(&claims, &expected.groups_claim);
         Ok(Self {
             name: name
                 .ok_or_else(|| missing(&expected.name_claim))?
                 .to_owned(),
-            groups: groups(claims.get(&expected.groups_claim)),
+            groups,
+            has_unlisted_groups,
             until: WallTime(until.saturating_mul(1000)),
         })
     }
@@ -135,16 +137,37 @@ fn is_true(claim: &Value) -> bool {
             .is_some_and(|it| it.eq_ignore_ascii_case("true"))
 }
 
-/// Reads the groups claim, which is a list or a single string.
-fn groups(claim: Option<&Value>) -> Vec<String> {
-    match claim {
-        Some(Value::String(one)) => vec![one.clone()],
-        Some(Value::Array(several)) => {
-            let names = several.iter().filter_map(Value::as_str);
-            names.take(MAX_GROUPS).map(str::to_owned).collect()
+/// Finds a claim by its name, or by a path such as `realm_access.roles`. A name may contain dots.
+fn find<'a>(claims: &'a Map<String, Value>, path: &str) -> Option<&'a Value> {
+    claims.get(path).or_else(|| {
+        path.match_indices('.').find_map(|(at, _)| {
+            let parent = claims.get(path.get(..at)?)?.as_object()?;
+            find(parent, path.get(at + 1..)?)
+        })
+    })
+}
+
+/// Reads the groups, from a list or a single string, and whether some are missing.
+fn groups(claims: &Map<String, Value>, path: &str) -> (Vec<String>, bool) {
+    // A distributed claim (OpenID Connect Core, 5.6.2) is held by another server.
+    let distributed = claims.get("_claim_names").and_then(Value::as_object);
+    let is_distributed = |path: &str| {
+        let mut names = distributed.into_iter().flat_map(Map::keys);
+        names.any(|it| path == it || path.starts_with(&format!("{it}.")))
+    };
+    let items = match find(claims, path) {
+        // Entra marks an overage in these two ways, whichever claim would have had the groups.
+        None | Some(Value::Null) => {
+            let is_overage =
+                is_distributed("groups") || claims.get("hasgroups").is_some_and(is_true);
+            return (Vec::new(), is_overage || is_distributed(path));
         }
-        _ => Vec::new(),
-    }
+        Some(Value::Array(several)) => several.as_slice(),
+        Some(one) => std::slice::from_ref(one),
+    };
+    let names = Vec::from_iter(items.iter().filter_map(Value::as_str).map(str::to_owned));
+    let is_partial = names.len() < items.len() || is_distributed(path);
+    (names, is_partial)
 }
 
 fn token_error(kind: &ErrorKind) -> OidcTokenError {

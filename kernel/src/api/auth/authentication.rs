@@ -104,6 +104,7 @@ async fn authenticate_token(
         name: name.map_err(|error| refuse(error.to_string()))?.into(),
         proof: CallerCredential::Provided {
             groups: groups.collect(),
+            has_unlisted_groups: provided.has_unlisted_groups,
             until: provided.until,
         },
         from,

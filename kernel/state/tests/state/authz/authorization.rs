@@ -252,6 +252,7 @@ fn people_of_a_provider_have_what_they_and_their_groups_were_granted_and_nothing
     let mut world = World::new();
     let proof = CallerCredential::Provided {
         groups: vec!["group:shop".parse().unwrap()],
+        has_unlisted_groups: false,
         until: EXPIRES,
     };
     let alice = known("oidc:alice", proof);
@@ -282,8 +283,16 @@ fn people_of_a_provider_have_what_they_and_their_groups_were_granted_and_nothing
     world.done(Command::LockOut(LockOut { who }));
     let locked_out = Some(Code::LockedOut.into());
     assert_eq!(refused(&world, &alice, Role::Reader, &data), locked_out);
+    let proof = CallerCredential::Provided {
+        groups: Vec::new(),
+        has_unlisted_groups: true,
+        until: EXPIRES,
+    };
+    let overage = known("oidc:alice", proof);
+    assert_eq!(refused(&world, &overage, Role::Reader, &data), locked_out);
     let who = "group:shop".parse().unwrap();
     world.done(Command::Unlock(Unlock { who }));
+    assert_eq!(refused(&world, &overage, Role::Reader, &data), None);
     world.done(set(None));
     assert_eq!(refused(&world, &alice, Role::Reader, &data), not_known());
 }
