@@ -6,7 +6,7 @@ use kelson_model::id::{Digest, Digester};
 use reqwest::{Response, StatusCode, header};
 
 use crate::error::{Error, ErrorKind};
-use crate::http::{ATTEMPTS, cause};
+use crate::http::ATTEMPTS;
 
 /// The size that a body must have, in bytes.
 #[derive(Debug, Clone, Copy)]
@@ -83,7 +83,7 @@ impl<'a> Body<'a> {
                 Ok(Some(chunk)) => repeated -= chunk.len() as u64,
                 Ok(None) => return self.verify().map(|()| None),
                 Err(_) if self.expected.is_some() && self.verify().is_ok() => return Ok(None),
-                Err(error) => return Err(self.truncated(&cause(error))),
+                Err(error) => return Err(self.truncated(&kelson_trust::root_cause(error))),
             }
         };
         chunk.advance(usize::try_from(repeated).unwrap_or_default());

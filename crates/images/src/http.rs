@@ -1,10 +1,10 @@
 //! HTTP requests with timeouts, redirects and retries.
 
-use std::net::IpAddr;
 use std::path::PathBuf;
-use std::time::{Duration, SystemTime};
+use std::time::Duration;
 
-use reqwest::{Certificate, Client, RequestBuilder, Response, Url, header, redirect};
+use kelson_trust::{ExternalTls, Proxies, Redactor, outbound_client, retry_after, root_cause};
+use reqwest::{Certificate, Client, RequestBuilder, Response, Url, header};
 
 use crate::error::{Error, ErrorKind};
 
@@ -19,33 +19,27 @@ pub(crate) fn client(
     ca_bundle: &str,
     uses_proxy: bool,
 ) -> Result<Client, Error> {
-    kelson_trust::install_tls_provider();
-    let mut roots = Certificate::from_pem_bundle(ca_bundle.as_bytes()).unwrap_or_default();
+    let mut roots = ca_bundle.as_bytes().to_vec();
     for file in ca_files {
         let what = format!("--registry-ca {}", file.display());
         let pem = std::fs::read(file).map_err(|error| Error::from(error).context(&what))?;
-        let found = Certificate::from_pem_bundle(&pem).unwrap_or_default();
-        if found.is_empty() {
+        if Certificate::from_pem_bundle(&pem)
+            .unwrap_or_default()
+            .is_empty()
+        {
             return Err(Error::invalid("the file has no PEM certificate").context(what));
         }
-        roots.extend(found);
+        roots.push(b'\n');
+        roots.extend(pem);
     }
-    let builder = || {
-        let builder = Client::builder()
-            .user_agent(concat!("kelson/", env!("CARGO_PKG_VERSION")))
-            .connect_timeout(Duration::from_secs(10))
-            .read_timeout(Duration::from_secs(60))
-            .redirect(redirect::Policy::none());
-        if uses_proxy {
-            builder
-        } else {
-            builder.no_proxy()
-        }
-    };
-    // The first form fails on a node without system CAs, where plain HTTP must still work.
-    let built = builder().tls_certs_merge(roots.clone()).build();
-    let built = built.or_else(|_| builder().tls_certs_only(roots).build());
-    built.map_err(|error| Error::invalid(cause(error)).context("cannot set up TLS"))
+    let failed = |why: String| Error::invalid(why).context("cannot set up TLS");
+    let tls = ExternalTls::with_system_roots(&roots).map_err(|it| failed(it.to_string()))?;
+    let proxies = uses_proxy
+        .then(Proxies::from_environment)
+        .unwrap_or_default();
+    let builder = outbound_client(&tls, &proxies, Duration::from_secs(10));
+    let built = builder.read_timeout(Duration::from_secs(60)).build();
+    built.map_err(|error| failed(root_cause(error)))
 }
 
 /// Follows redirects. Once one has left the first origin, no later hop gets the credentials.
@@ -102,11 +96,6 @@ pub(crate) fn parse_url(text: &str) -> Result<Url, Error> {
     }
 }
 
-pub(crate) fn is_loopback(url: &Url) -> bool {
-    let host = url.host_str().unwrap_or_default().trim_matches(['[', ']']);
-    host == "localhost" || host.parse().is_ok_and(|it: IpAddr| it.is_loopback())
-}
-
 /// `HOST[:PORT]`.
 pub(crate) fn host(url: &Url) -> &str {
     url.authority().rsplit('@').next().unwrap_or_default()
@@ -117,18 +106,9 @@ pub(crate) fn redacted(url: &Url) -> String {
     format!("{}://{}{}", url.scheme(), host(url), url.path())
 }
 
-pub(crate) fn cause(error: reqwest::Error) -> String {
-    let error = error.without_url();
-    let mut last: &dyn std::error::Error = &error;
-    while let Some(source) = last.source() {
-        last = source;
-    }
-    last.to_string()
-}
-
 fn unanswered(error: reqwest::Error) -> Error {
     let host = error.url().map_or("the server", host).to_owned();
-    let (is_connect, cause) = (error.is_connect(), cause(error));
+    let (is_connect, cause) = (error.is_connect(), root_cause(error));
     let (kind, hint) = if cause.contains("certificate") {
         (ErrorKind::Invalid, "; pass a private CA with --registry-ca")
     } else if cause.contains("corrupt message") {
@@ -161,11 +141,11 @@ pub(crate) async fn send(request: impl Fn() -> RequestBuilder) -> Result<Respons
     }
 }
 
-/// Turns an unsuccessful status into an error.
-pub(crate) fn check(response: &Response) -> Result<(), Error> {
+/// Turns an unsuccessful status into an error, with the server's explanation.
+pub(crate) async fn check(mut response: Response, secrets: &Redactor) -> Result<Response, Error> {
     let status = response.status();
     let (kind, hint) = match status.as_u16() {
-        200 | 206 => return Ok(()),
+        200 | 206 => return Ok(response),
         401 | 403 => (ErrorKind::Denied, "; check the name and the credentials"),
         404 | 410 => (ErrorKind::NotFound, "; check the name and the version"),
         429 => (
@@ -175,21 +155,13 @@ pub(crate) fn check(response: &Response) -> Result<(), Error> {
         408 | 500.. => (ErrorKind::Unavailable, ""),
         _ => (ErrorKind::Invalid, ""),
     };
+    let why = secrets.read_explanation(&mut response).await;
     let mut error = Error::new(
         kind,
-        format!("{} answered {status}{hint}", host(response.url())),
+        format!("{} answered {status}{why}{hint}", host(response.url())),
     );
-    error.retry_after = retry_after(response);
+    error.retry_after = retry_after(&response);
     Err(error)
-}
-
-/// `Retry-After`, which is a number of seconds or a date.
-fn retry_after(response: &Response) -> Option<Duration> {
-    let text = response.headers().get(header::RETRY_AFTER)?.to_str().ok()?;
-    text.parse().ok().map(Duration::from_secs).or_else(|| {
-        let date = httpdate::parse_http_date(text).ok()?;
-        date.duration_since(SystemTime::now()).ok()
-    })
 }
 
 /// Asks for the content from byte `offset` on.

@@ -3,15 +3,16 @@
 //! The messages are the used subset of the protocol's. Tests decode them with the official types.
 
 use std::collections::BTreeMap;
-use std::time::{Duration, SystemTime};
 
 use bytes::Bytes;
 use kelson_model::config::ConfigValues;
-use prost::Message;
-use reqwest::header::{
-    CONTENT_LENGTH, CONTENT_TYPE, HeaderMap, HeaderName, HeaderValue, RETRY_AFTER,
+use kelson_trust::{
+    ExternalTls, Proxies, Redactor, is_loopback_url, outbound_client, parse_headers, read_up_to,
+    retry_after, root_cause,
 };
-use reqwest::{Client, Url, redirect};
+use prost::Message;
+use reqwest::header::{CONTENT_LENGTH, CONTENT_TYPE, HeaderMap};
+use reqwest::{Client, Url};
 
 use crate::exporter::{CONNECT_TIMEOUT, EXPORT_TIMEOUT, ExportError};
 use crate::record::{Group, Record, now_ms};
@@ -103,7 +104,7 @@ pub(crate) struct Otlp {
     url: Url,
     attributes: Vec<(String, String)>,
     /// Removed from the receiver's messages, which may quote them.
-    credentials: Vec<String>,
+    credentials: Redactor,
 }
 
 impl Otlp {
@@ -112,13 +113,13 @@ impl Otlp {
             url.set_path("/v1/logs");
         }
         let headers = parse_headers(values.get("headers").unwrap_or_default())?;
-        let last_term =
-            |it: &HeaderValue| Some(it.to_str().ok()?.split_whitespace().last()?.to_owned());
+        let mut credentials = Redactor::default();
+        credentials.add_headers(&headers);
         let mut attributes = static_labels(values)?;
         attributes.push(("host.name".to_owned(), node.to_owned()));
         Ok(Self {
-            credentials: headers.values().filter_map(last_term).collect(),
-            client: client(&url, values, &headers)?,
+            credentials,
+            client: client(&url, values, headers)?,
             url,
             attributes,
         })
@@ -174,15 +175,16 @@ impl Otlp {
             // The client omits it for the empty body of a probe, and some receivers require it.
             .header(CONTENT_LENGTH, body.len())
             .header(CONTENT_TYPE, "application/x-protobuf");
-        let unreachable =
-            |error| ExportError::Retry(format!("cannot send to {host}: {}", cause(error)), None);
+        let unreachable = |error| {
+            ExportError::Retry(
+                format!("cannot send to {host}: {}", root_cause(error)),
+                None,
+            )
+        };
         let mut response = request.body(body).send().await.map_err(unreachable)?;
-        let mut body = Vec::new();
-        while body.len() < MAX_RESPONSE_BYTES
-            && let Some(chunk) = response.chunk().await.map_err(unreachable)?
-        {
-            body.extend(chunk);
-        }
+        let body = read_up_to(&mut response, MAX_RESPONSE_BYTES)
+            .await
+            .map_err(unreachable)?;
         let status = response.status();
         if status.is_success() {
             let media_type = response.headers().get(CONTENT_TYPE);
@@ -200,98 +202,40 @@ impl Otlp {
             return partial
                 .filter(|it| it.rejected_log_records > 0)
                 .map_or(Ok(()), |it| {
-                    let message =
-                        format!("{host} rejected records{}", self.quote(it.error_message));
+                    let message = format!(
+                        "{host} rejected records{}",
+                        self.credentials.quote(&it.error_message)
+                    );
                     Err(ExportError::BadRecords(
                         message,
                         it.rejected_log_records.unsigned_abs(),
                     ))
                 });
         }
-        let detail = RpcStatus::decode(&*body)
-            .map_or_else(|_| String::from_utf8_lossy(&body).into(), |it| it.message);
-        let message = format!("{host} answered {status}{}", self.quote(detail));
+        let detail = match RpcStatus::decode(&*body) {
+            Ok(it) if !it.message.is_empty() => self.credentials.quote(&it.message),
+            Ok(_) | Err(_) => self.credentials.explain(&body),
+        };
+        let message = format!("{host} answered {status}{detail}");
         Err(match status.as_u16() {
             // A redirect is not followed, because it would carry the headers to another host.
-            300..400 | 429 | 502..=504 => {
-                ExportError::Retry(message, retry_after(response.headers()))
-            }
+            300..400 | 429 | 502..=504 => ExportError::Retry(message, retry_after(&response)),
             413 => ExportError::TooLarge,
             400 => ExportError::BadRecords(message, u64::MAX),
             _ => ExportError::Refused(message),
         })
     }
-
-    /// The first line of a receiver's message, as a suffix.
-    fn quote(&self, message: String) -> String {
-        let message = self
-            .credentials
-            .iter()
-            .fold(message, |text, it| text.replace(it, "…"));
-        message
-            .trim()
-            .lines()
-            .next()
-            .map(|it| format!(": {it}"))
-            .unwrap_or_default()
-    }
 }
 
-fn parse_headers(text: &str) -> Result<HeaderMap, String> {
-    let parse = |line: &str| {
-        let (name, value) = line.split_once([':', '='])?;
-        let mut value = HeaderValue::from_str(value.trim()).ok()?;
-        value.set_sensitive(true);
-        Some((HeaderName::try_from(name.trim()).ok()?, value))
+fn client(url: &Url, values: &ConfigValues, headers: HeaderMap) -> Result<Client, String> {
+    let tls = ExternalTls::new(values.get("ca.pem"), values.get("client.pem"))?;
+    let proxies = match is_loopback_url(url) {
+        true => Proxies::default(),
+        false => Proxies::from_environment(),
     };
-    let lines = text.lines().zip(1..).filter(|it| !it.0.trim().is_empty());
-    lines
-        .map(|(line, number)| {
-            parse(line).ok_or_else(|| format!("line {number} of `headers` must be NAME: VALUE"))
-        })
-        .collect()
-}
-
-fn client(url: &Url, values: &ConfigValues, headers: &HeaderMap) -> Result<Client, String> {
-    kelson_trust::install_tls_provider();
-    let mut builder = Client::builder()
-        .user_agent(concat!("kelson/", env!("CARGO_PKG_VERSION")))
-        .default_headers(headers.clone())
-        .connect_timeout(CONNECT_TIMEOUT)
+    outbound_client(&tls, &proxies, CONNECT_TIMEOUT)
+        .default_headers(headers)
         .timeout(EXPORT_TIMEOUT)
-        .redirect(redirect::Policy::none());
-    let host = url.host_str().unwrap_or_default().trim_matches(['[', ']']);
-    if host == "localhost"
-        || host
-            .parse()
-            .is_ok_and(|it: std::net::IpAddr| it.is_loopback())
-    {
-        builder = builder.no_proxy();
-    }
-    let tls = kelson_trust::ExternalTls::new(values.get("ca.pem"), values.get("client.pem"))?;
-    builder
-        .tls_backend_preconfigured(tls.config())
         .build()
-        .map_err(cause)
-}
-
-/// The innermost cause, without the URL.
-fn cause(error: reqwest::Error) -> String {
-    let error = error.without_url();
-    let chain = std::iter::successors(Some(&error as &dyn std::error::Error), |it| it.source());
-    chain.last().map(ToString::to_string).unwrap_or_default()
-}
-
-fn retry_after(headers: &HeaderMap) -> Option<Duration> {
-    let text = headers.get(RETRY_AFTER)?.to_str().ok()?;
-    let until_date = || {
-        httpdate::parse_http_date(text)
-            .ok()?
-            .duration_since(SystemTime::now())
-            .ok()
-    };
-    text.parse()
-        .ok()
-        .map(Duration::from_secs)
-        .or_else(until_date)
+        .map_err(root_cause)
 }

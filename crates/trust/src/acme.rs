@@ -6,20 +6,26 @@ use std::collections::BTreeMap;
 use std::pin::Pin;
 use std::time::Duration;
 
-use http::{Request, Response, header};
+use http::{HeaderValue, Method, Request, Response, header};
 use http_body_util::BodyExt as _;
 use hyper::body::Bytes;
 use instant_acme::{
-    Account, AuthorizationStatus, BodyWrapper, BytesResponse, ChallengeType, Error, Identifier,
-    NewAccount, NewOrder, Order, OrderStatus, Problem, RetryPolicy,
+    Account, AuthorizationStatus, BodyWrapper, BytesResponse, CertificateIdentifier, ChallengeType,
+    Error, Identifier, NewAccount, NewOrder, Order, OrderStatus, Problem, RetryPolicy,
 };
 use kelson_model::pool::AcmeIssuer;
+use kelson_model::time::WallTime;
 use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject as _;
+use time::OffsetDateTime;
 
-use crate::oidc::{Fetcher, retry_after};
+use crate::external_tls::ExternalTls;
+use crate::outbound::{Fetcher, Proxies, Redactor, retry_after};
 use crate::redacted_string::Secret;
+use crate::server_certificate::ServerCertificate;
 
+/// Six hours, for renewal information that does not say when to ask again.
+const DEFAULT_RETRY_AFTER: &str = "21600";
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
 const MAX_RESPONSE_BYTES: usize = 1 << 20;
 const POLLING: RetryPolicy = RetryPolicy::new().timeout(Duration::from_secs(120));
@@ -62,6 +68,17 @@ fn failed(error: impl ToString) -> AcmeError {
     AcmeError::Failed(error.to_string())
 }
 
+/// When the CA wants a certificate to be renewed (RFC 9773).
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct RenewalWindow {
+    /// The earliest time.
+    pub start: WallTime,
+    /// The latest time, which is after `start`.
+    pub end: WallTime,
+    /// When to ask again.
+    pub retry_after: Duration,
+}
+
 /// An account at a CA.
 pub struct AcmeAccount(Account);
 
@@ -101,13 +118,66 @@ impl AcmeAccount {
         self.0.key_thumbprint()
     }
 
-    /// Orders a certificate for a new key, and returns the chain and the key in PEM.
+    /// Asks when to renew a certificate; `None` if the CA offers no renewal information.
+    ///
+    /// # Errors
+    /// The CA is unreachable, refuses, or suggests an empty window.
+    pub async fn renewal_window(
+        &self,
+        certificate: &ServerCertificate,
+    ) -> Result<Option<RenewalWindow>, AcmeError> {
+        let Some(id) = identifier(certificate) else {
+            return Ok(None);
+        };
+        let (info, retry_after) = match self.0.renewal_info(&id).await {
+            Err(Error::Unsupported(_)) => return Ok(None),
+            other => other?,
+        };
+        let wall = |it: OffsetDateTime| {
+            WallTime(u64::try_from(it.unix_timestamp_nanos() / 1_000_000).unwrap_or(0))
+        };
+        let window = info.suggested_window;
+        if window.end <= window.start {
+            return Err(failed("the CA suggests an empty renewal window"));
+        }
+        Ok(Some(RenewalWindow {
+            start: wall(window.start),
+            end: wall(window.end),
+            retry_after,
+        }))
+    }
+
+    /// Orders a certificate for a new key, and returns the chain and the key in PEM. Naming the
+    /// certificate that it replaces exempts the order from the CA's rate limits.
     ///
     /// # Errors
     /// The CA is unreachable, refuses, or cannot validate a host.
-    pub async fn order(&self, hosts: &[String]) -> Result<Secret, AcmeError> {
+    pub async fn order(
+        &self,
+        hosts: &[String],
+        profile: Option<&str>,
+        replaces: Option<&ServerCertificate>,
+    ) -> Result<Secret, AcmeError> {
         let names: Vec<_> = hosts.iter().cloned().map(Identifier::Dns).collect();
-        let order = self.0.new_order(&NewOrder::new(&names)).await;
+        if let Some(profile) = profile {
+            self.check_profile(profile)?;
+        }
+        let request = || match profile {
+            Some(profile) => NewOrder::new(&names).profile(profile),
+            None => NewOrder::new(&names),
+        };
+        let order = match replaces.and_then(identifier) {
+            None => self.0.new_order(&request()).await,
+            Some(id) => match self.0.new_order(&request().replaces(id)).await {
+                Ok(order) => Ok(order),
+                Err(Error::Other(it)) if it.is::<AcmeError>() => Err(Error::Other(it)),
+                // The CA may lack the extension, or know another account or replacement.
+                Err(error) => {
+                    tracing::debug!(%error, "ordering without naming the replaced certificate");
+                    self.0.new_order(&request()).await
+                }
+            },
+        };
         let mut order = order.map_err(|it| attribute(it, hosts))?;
         let mut authorizations = order.authorizations();
         while let Some(authorization) = authorizations.next().await {
@@ -135,6 +205,20 @@ impl AcmeAccount {
         let chain = order.poll_certificate(&POLLING).await?;
         Ok(Secret::new([&chain, "\n", key.expose()].concat()))
     }
+
+    /// A CA without profiles would ignore the field.
+    fn check_profile(&self, profile: &str) -> Result<(), AcmeError> {
+        match self.0.profiles().next() {
+            Some(_) => Ok(()),
+            None => Err(failed(format!(
+                "the CA has no profiles, so none is named {profile:?}; remove `acme.profile`"
+            ))),
+        }
+    }
+}
+
+fn identifier(certificate: &ServerCertificate) -> Option<CertificateIdentifier<'static>> {
+    CertificateIdentifier::try_from(certificate.leaf()?).ok()
 }
 
 /// Finds the hosts that a problem names, such as those that a CAA record or a policy forbids.
@@ -180,10 +264,9 @@ impl Transport {
                 let roots: Result<Vec<_>, _> =
                     CertificateDer::pem_slice_iter(pem.as_bytes()).collect();
                 let roots = roots.ok().filter(|it| !it.is_empty());
-                Fetcher::with_roots(
-                    roots.ok_or_else(|| failed("`acme.ca` has no PEM certificate"))?,
-                )
-                .map(|it| it.with_proxy_variables(|name| std::env::var(name).ok()))
+                let roots = roots.ok_or_else(|| failed("`acme.ca` has no PEM certificate"))?;
+                ExternalTls::with_roots(roots)
+                    .and_then(|tls| Fetcher::new(&tls, &Proxies::from_environment()))
             }
         };
         Ok(Box::new(Self(fetcher.map_err(failed)?)))
@@ -193,25 +276,44 @@ impl Transport {
         self,
         request: Request<BodyWrapper<Bytes>>,
     ) -> Result<Response<Bytes>, AcmeError> {
-        let (mut head, body) = request.into_parts();
+        let (head, body) = request.into_parts();
         let body = body.collect().await.map_err(failed)?.to_bytes();
-        let host = head.uri.authority().map_or("", |it| it.as_str()).to_owned();
-        let client = self.0.open(&head.uri).await;
-        let client =
-            client.map_err(|error| failed(format!("cannot connect to {host}: {error}")))?;
-        head.headers
-            .insert(header::HOST, host.parse().map_err(failed)?);
-        let response = client.fetch(Request::from_parts(head, body), MAX_RESPONSE_BYTES);
-        let (head, body) = response.await.map_err(failed)?.into_parts();
-        // The library drops the headers of an error.
-        if let Some(delay) =
-            retry_after(&head).filter(|_| matches!(head.status.as_u16(), 429 | 503))
-        {
-            let problem = serde_json::from_slice::<Problem>(&body);
-            let why = problem.map_or_else(|_| head.status.to_string(), |it| it.to_string());
-            return Err(AcmeError::RetryAfter(why, delay));
+        let host = head.uri.authority().map_or("", |it| it.as_str());
+        let unreachable = |error| failed(format!("cannot connect to {host}: {error}"));
+        let url = Fetcher::check_url(&head.uri.to_string()).map_err(unreachable)?;
+        let is_get = head.method == Method::GET;
+        let mut request = reqwest::Request::new(head.method, url);
+        *request.headers_mut() = head.headers;
+        *request.body_mut() = Some(body.into());
+        let sent = self.0.send(request, REQUEST_TIMEOUT, MAX_RESPONSE_BYTES);
+        let (response, body) = sent.await.map_err(unreachable)?;
+        let (status, delay) = (response.status(), retry_after(&response));
+        if !status.is_success() {
+            let problem = serde_json::from_slice::<Problem>(&body).ok();
+            let problem = problem.filter(|it| it.r#type.is_some() || it.detail.is_some());
+            let why = problem.as_ref().map_or_else(
+                || {
+                    format!(
+                        "{host} answered {status}{}",
+                        Redactor::default().explain(&body)
+                    )
+                },
+                ToString::to_string,
+            );
+            // The library drops the headers of an error, and any body but a problem document.
+            match delay.filter(|_| matches!(status.as_u16(), 429 | 503)) {
+                Some(delay) => return Err(AcmeError::RetryAfter(why, delay)),
+                None if problem.is_none() => return Err(failed(why)),
+                None => {}
+            }
         }
-        Ok(Response::from_parts(head, body))
+        let mut response = Response::<reqwest::Body>::from(response).map(|_| Bytes::from(body));
+        // The library rejects renewal information without it.
+        if is_get && delay.is_none() {
+            let value = HeaderValue::from_static(DEFAULT_RETRY_AFTER);
+            response.headers_mut().insert(header::RETRY_AFTER, value);
+        }
+        Ok(response)
     }
 }
 
@@ -220,11 +322,9 @@ impl instant_acme::HttpClient for Transport {
         &self,
         request: Request<BodyWrapper<Bytes>>,
     ) -> Pin<Box<dyn Future<Output = Result<BytesResponse, Error>> + Send>> {
-        let response = tokio::time::timeout(REQUEST_TIMEOUT, self.clone().send(request));
+        let response = self.clone().send(request);
         Box::pin(async move {
-            let response = response
-                .await
-                .unwrap_or_else(|_| Err(failed("the request to the CA timed out")));
+            let response = response.await;
             let (parts, body) = response.map_err(|it| Error::Other(it.into()))?.into_parts();
             Ok(BytesResponse {
                 parts,

@@ -17,13 +17,17 @@ use tokio_rustls::TlsConnector;
 use crate::tls::provider;
 use crate::unverified::AcceptAny;
 
-static SYSTEM_ROOTS: LazyLock<Arc<Verifier>> = LazyLock::new(|| {
+static SYSTEM_ROOTS: LazyLock<Arc<Verifier>> =
+    LazyLock::new(|| Arc::new(Verifier::new(system_roots())));
+
+/// Reads the CAs of this host, or `SSL_CERT_FILE`.
+pub(crate) fn system_roots() -> Vec<CertificateDer<'static>> {
     let found = rustls_native_certs::load_native_certs();
     for error in &found.errors {
         tracing::warn!(%error, "cannot read a system CA certificate");
     }
-    Arc::new(Verifier::new(found.certs))
-});
+    found.certs
+}
 
 /// Whether the CAs of this host accept a chain for a name now.
 pub(crate) fn is_trusted(chain: &[CertificateDer<'_>], host: &str) -> bool {

@@ -4,12 +4,13 @@ use std::io;
 use std::sync::Arc;
 
 use kelson_http_client::HttpStream;
-use rustls::ClientConfig;
 use rustls::pki_types::pem::PemObject as _;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName};
+use rustls::{ClientConfig, RootCertStore};
 use tokio_rustls::TlsConnector;
 
-use crate::backend_tls::verifier_for;
+use crate::backend_tls::{system_roots, verifier_for};
+use crate::error::TrustError;
 use crate::tls::provider;
 
 /// The client settings of TLS 1.2 or 1.3, without ALPN.
@@ -38,8 +39,33 @@ impl ExternalTls {
         Ok(Self(Arc::new(config)))
     }
 
-    /// The settings, for an HTTP client.
-    pub fn config(&self) -> ClientConfig {
+    /// Trusts the system's CAs, which it reads now, and the certificates in `extra_pem`.
+    ///
+    /// # Errors
+    /// The configuration cannot be built, which does not happen in practice.
+    pub fn with_system_roots(extra_pem: &[u8]) -> Result<Self, TrustError> {
+        let extra = CertificateDer::pem_slice_iter(extra_pem).flatten();
+        Self::with_roots(system_roots().into_iter().chain(extra))
+    }
+
+    /// Trusts only these CAs.
+    ///
+    /// # Errors
+    /// The configuration cannot be built, which does not happen in practice.
+    pub fn with_roots(
+        authorities: impl IntoIterator<Item = CertificateDer<'static>>,
+    ) -> Result<Self, TrustError> {
+        let mut roots = RootCertStore::empty();
+        roots.add_parsable_certificates(authorities);
+        let config = ClientConfig::builder_with_provider(provider())
+            .with_safe_default_protocol_versions()
+            .map_err(|error| TrustError::creation("TLS", error))?
+            .with_root_certificates(roots)
+            .with_no_client_auth();
+        Ok(Self(Arc::new(config)))
+    }
+
+    pub(crate) fn config(&self) -> ClientConfig {
         ClientConfig::clone(&self.0)
     }
 

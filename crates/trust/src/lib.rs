@@ -3,9 +3,10 @@
 //! This crate authenticates peers. It defines certificates (`identity.rs`, `ca.rs`), tokens
 //! (`token.rs`), their files (`cert_store.rs`, `credentials_file.rs`) and connections (`tls.rs`,
 //! `acceptor.rs`, `listener.rs`, `dialer.rs`). `oidc/` verifies an identity provider's tokens,
-//! `hmac_signing.rs` signs webhooks, and `secrets/` encrypts secrets in repositories. It does not
-//! authorize or store a list of tokens. Cryptography comes from rcgen, rustls, ring and age, except
-//! for the password hashes of `htpasswd.rs`. Read `identity.rs` first, then `ca.rs` and `tls.rs`.
+//! `outbound/` is the HTTP client for outside services, `hmac_signing.rs` signs webhooks, and
+//! `secrets/` encrypts secrets in repositories. It does not authorize or store a list of tokens.
+//! Cryptography comes from rcgen, rustls, ring and age, except for the password hashes of
+//! `htpasswd.rs`. Read `identity.rs` first, then `ca.rs` and `tls.rs`.
 
 mod acceptor;
 mod acme;
@@ -26,6 +27,7 @@ mod epoch;
 mod error;
 mod external_tls;
 mod files;
+mod github_app;
 mod handshakes;
 mod hmac_signing;
 mod htpasswd;
@@ -33,6 +35,7 @@ mod identity;
 mod key;
 mod listener;
 mod oidc;
+mod outbound;
 mod peer_tls;
 mod redacted_string;
 mod secrets;
@@ -43,7 +46,7 @@ mod unverified;
 mod workload_ca;
 
 pub use acceptor::PortAcceptor;
-pub use acme::{AcmeAccount, AcmeError};
+pub use acme::{AcmeAccount, AcmeError, RenewalWindow};
 pub use addresses::{Address, Addresses, ParseAddressError};
 pub use agent_tls::{AgentStream, AgentTls};
 pub use backend_tls::BackendConnector;
@@ -62,14 +65,16 @@ pub use dialer::{DialError, Dialer};
 pub use epoch::{EpochFence, next_epoch};
 pub use error::TrustError;
 pub use external_tls::ExternalTls;
+pub use github_app::github_app_jwt;
 pub use htpasswd::{Htpasswd, HtpasswdError};
 pub use identity::{CertificateInfo, Identity, member_host};
 pub use kelson_http_client::{HttpClient, HttpError, HttpStream};
 pub use key::PrivateKey;
 pub use listener::{Listener, ListenerLimits, Peer, TlsRequiredError};
-pub use oidc::{
-    ExpectedClaims, FetchError, Fetcher, OidcIdentity, OidcTokenError, OutboundError,
-    OutboundRequest, OutboundResponse, ProviderKeys,
+pub use oidc::{ExpectedClaims, FetchError, OidcIdentity, OidcTokenError, ProviderKeys};
+pub use outbound::{
+    Fetcher, OutboundError, OutboundRequest, OutboundResponse, Proxies, Redactor, is_loopback_url,
+    outbound_client, parse_headers, read_up_to, retry_after, root_cause,
 };
 pub use peer_tls::PeerIdentity;
 pub use redacted_string::Secret;
@@ -79,7 +84,7 @@ pub use secrets::{
     storage_of,
 };
 pub use server_certificate::{CertificateError, ServerCertificate, SniAcceptor};
-pub use tls::{ClientTls, Protocol, ServerTls, explain, install_tls_provider, is_rejection};
+pub use tls::{ClientTls, Protocol, ServerTls, explain, is_rejection};
 pub use token::{ParseTokenError, Token, hash_of, is_same_hash};
 pub use unverified::connect_unverified;
 pub use workload_ca::WorkloadIssuer;

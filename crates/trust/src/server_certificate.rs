@@ -79,6 +79,10 @@ impl ServerCertificate {
         crate::backend_tls::is_trusted(&self.key.cert, host)
     }
 
+    pub(crate) fn leaf(&self) -> Option<&CertificateDer<'static>> {
+        self.key.cert.first()
+    }
+
     /// The DNS names of its leaf.
     pub fn names(&self) -> Vec<String> {
         let leaf = self

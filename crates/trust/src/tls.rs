@@ -224,12 +224,6 @@ pub(crate) fn provider() -> Arc<CryptoProvider> {
     Arc::new(rustls::crypto::ring::default_provider())
 }
 
-/// Makes ring the process-wide TLS provider, for libraries that build their own configuration.
-pub fn install_tls_provider() {
-    // It fails only if a provider is installed already.
-    let _ = rustls::crypto::ring::default_provider().install_default();
-}
-
 fn server_config(
     identity: &KeyedCertificate,
     bundle: &CaBundle,

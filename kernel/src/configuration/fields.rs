@@ -62,7 +62,7 @@ fn secret_fields(kind: ConfigKind) -> &'static [&'static str] {
         ConfigKind::Webhook => &["secret"],
         ConfigKind::Registry => &["credentials"],
         ConfigKind::LogSink => &["headers", "client.pem"],
-        ConfigKind::Prometheus => &["token", "username", "password", "client.pem"],
+        ConfigKind::Prometheus => &["token", "username", "password", "headers", "client.pem"],
     }
 }
 

@@ -1,28 +1,29 @@
 //! The client of a configured Prometheus server.
 //!
 //! *Guarantees:* a manifest chooses only the query string. Redirects are not followed. Errors are
-//! shown to the workload's team, so they contain no credentials and, of a response, only the
-//! error message of Prometheus.
+//! shown to the workload's team, so they contain no credentials and, of a response, only its error
+//! message.
 
-use std::error::Error;
 use std::time::Duration;
 
 use kelson_model::config::ConfigValues;
-use kelson_model::text::truncate;
-use kelson_trust::ExternalTls;
-use reqwest::header::AUTHORIZATION;
-use reqwest::{Client, Request, StatusCode, Url, redirect};
+use kelson_trust::{
+    ExternalTls, Proxies, Redactor, outbound_client, parse_headers, read_up_to, root_cause,
+};
+use reqwest::header::{AUTHORIZATION, HeaderMap};
+use reqwest::{Client, Request, StatusCode, Url};
 use serde_json::Value;
 
 /// How long a query may take. The caller enforces it.
 pub(crate) const QUERY_TIMEOUT: Duration = Duration::from_secs(5);
 const MAX_RESPONSE_BYTES: usize = 64 << 10;
-const MAX_QUOTED_BYTES: usize = 200;
+const PARTIAL: &str = "the result is partial, because some of the server's storage is unavailable";
 const AGGREGATE: &str = "aggregate the result with sum() or max()";
 
 pub(crate) struct Prometheus {
     client: Client,
     url: Url,
+    headers: HeaderMap,
     values: ConfigValues,
 }
 
@@ -34,7 +35,8 @@ impl Prometheus {
         }
         let url = values.get("url").and_then(|it| Url::parse(it).ok());
         let mut url = url
-            .filter(|it| matches!(it.scheme(), "http" | "https") && it.query().is_none())
+            .filter(|it| matches!(it.scheme(), "http" | "https"))
+            .filter(|it| it.query_pairs().all(|(name, _)| name != "query"))
             .ok_or(
                 "`url` must be the server's base URL, such as https://prometheus.example:9090",
             )?;
@@ -50,18 +52,18 @@ impl Prometheus {
         }
         let path = format!("{}/api/v1/query", url.path().trim_end_matches('/'));
         url.set_path(&path);
-        kelson_trust::install_tls_provider();
+        let headers = parse_headers(values.get("headers").unwrap_or_default())?;
+        if headers.contains_key(AUTHORIZATION) && (has("token") || has("password")) {
+            return Err("`headers` has Authorization, so remove `token` and `password`".to_owned());
+        }
         let tls = ExternalTls::new(values.get("ca.pem"), values.get("client.pem"))?;
-        let client = Client::builder()
-            .user_agent(concat!("kelson/", env!("CARGO_PKG_VERSION")))
-            .redirect(redirect::Policy::none())
-            .no_proxy()
-            .tls_backend_preconfigured(tls.config())
+        let client = outbound_client(&tls, &Proxies::default(), QUERY_TIMEOUT)
             .build()
             .map_err(failure)?;
         Ok(Self {
             client,
             url,
+            headers,
             values: values.clone(),
         })
     }
@@ -71,7 +73,7 @@ impl Prometheus {
         url.query_pairs_mut()
             .append_pair("query", expr)
             .append_pair("timeout", &QUERY_TIMEOUT.as_secs().to_string());
-        let request = self.client.get(url);
+        let request = self.client.get(url).headers(self.headers.clone());
         match (self.values.get("token"), self.values.get("username")) {
             (Some(token), _) => request.bearer_auth(token).build(),
             (None, Some(user)) => request
@@ -84,50 +86,42 @@ impl Prometheus {
     /// Runs an instant query, and returns its one value in thousandths.
     pub(crate) async fn query(&self, expr: &str) -> Result<u64, String> {
         let request = self.request(expr).map_err(failure)?;
-        let authorization = request.headers().get(AUTHORIZATION).cloned();
+        let mut secrets = Redactor::default();
+        secrets.add_headers(request.headers());
         let mut response = self.client.execute(request).await.map_err(failure)?;
-        let (status, mut body) = (response.status(), Vec::new());
-        while let Some(chunk) = response.chunk().await.map_err(failure)? {
-            if body.len() + chunk.len() > MAX_RESPONSE_BYTES {
-                return Err(format!(
-                    "the response exceeds {MAX_RESPONSE_BYTES} bytes; {AGGREGATE}"
-                ));
-            }
-            body.extend_from_slice(&chunk);
+        let bytes = read_up_to(&mut response, MAX_RESPONSE_BYTES)
+            .await
+            .map_err(failure)?;
+        if bytes.len() > MAX_RESPONSE_BYTES {
+            return Err(format!(
+                "the response exceeds {MAX_RESPONSE_BYTES} bytes; {AGGREGATE}"
+            ));
         }
-        let body: Value = serde_json::from_slice(&body).unwrap_or_default();
+        let (status, why) = (response.status(), || secrets.explain(&bytes));
+        let body: Value = serde_json::from_slice(&bytes).unwrap_or_default();
         if status.is_redirection() {
             Err(format!(
                 "HTTP {status}; redirects are not followed, so correct its `url`"
             ))
         } else if matches!(status, StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN) {
-            Err(format!("HTTP {status}; check its credentials"))
-        } else if let Some(error) = body.get("error").and_then(Value::as_str) {
-            let sent = authorization
-                .as_ref()
-                .and_then(|it| it.to_str().ok()?.split_once(' '));
-            let secrets = [sent.map(|it| it.1), self.values.get("password")]
-                .into_iter()
-                .flatten();
-            let error = secrets.fold(error.to_owned(), |text, it| text.replace(it, "…"));
             Err(format!(
-                "the query failed: {}",
-                truncate(&error, MAX_QUOTED_BYTES)
+                "HTTP {status}{}; check its credentials and `headers`",
+                why()
             ))
+        } else if let Some(error) = body.get("error").and_then(Value::as_str) {
+            Err(format!("the query failed{}", secrets.quote(error)))
+        } else if status == StatusCode::PARTIAL_CONTENT {
+            Err(PARTIAL.to_owned())
         } else if status.is_success() {
             single_value(&body)
         } else {
-            Err(format!("HTTP {status}"))
+            Err(format!("HTTP {status}{}", why()))
         }
     }
 }
 
-/// The innermost cause, without the URL.
 fn failure(error: reqwest::Error) -> String {
-    let error = error.without_url();
-    let causes = std::iter::successors(Some(&error as &dyn Error), |it| (*it).source());
-    let cause = causes.last().map(ToString::to_string).unwrap_or_default();
-    format!("the request failed: {cause}")
+    format!("the request failed: {}", root_cause(error))
 }
 
 fn single_value(body: &Value) -> Result<u64, String> {
@@ -136,6 +130,10 @@ fn single_value(body: &Value) -> Result<u64, String> {
     let Some(result) = kind.zip(result.map(Vec::as_slice)) else {
         return Err("the response is not a query result; check its `url`".to_owned());
     };
+    // VictoriaMetrics gives no warning.
+    if body.get("isPartial").and_then(Value::as_bool) == Some(true) {
+        return Err(PARTIAL.to_owned());
+    }
     // Warnings about the expression have this prefix. Others are about storage that failed.
     let mut warnings = body
         .get("warnings")

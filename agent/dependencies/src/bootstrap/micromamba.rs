@@ -5,7 +5,8 @@ use std::io::{self, BufReader, Write as _};
 use std::path::Path;
 use std::time::Duration;
 
-use reqwest::Client;
+use kelson_trust::{ExternalTls, Proxies, Redactor, outbound_client};
+use reqwest::redirect::Policy;
 
 use crate::Error;
 use crate::clients::verification::verify;
@@ -81,21 +82,19 @@ async fn interruption(workspace: &Workspace<'_>) -> Error {
 }
 
 async fn download(url: &str, path: &Path) -> Result<(), Box<dyn std::error::Error>> {
-    kelson_trust::install_tls_provider();
-    let builder = || {
-        Client::builder()
-            .user_agent(concat!("kelson/", env!("CARGO_PKG_VERSION")))
-            .connect_timeout(CONNECT_TIMEOUT)
-            .read_timeout(READ_TIMEOUT)
-    };
-    // The first form fails on a node without system CAs, where a plain HTTP mirror must work.
-    let client = builder()
-        .build()
-        .or_else(|_| builder().tls_certs_only([]).build())?;
+    let tls = ExternalTls::with_system_roots(b"")?;
+    // The digest is pinned, so any server may deliver the file.
+    let client = outbound_client(&tls, &Proxies::from_environment(), CONNECT_TIMEOUT)
+        .redirect(Policy::default())
+        .read_timeout(READ_TIMEOUT)
+        .build()?;
     let sent = client.get(url).send().await;
     let mut response = sent.map_err(reqwest::Error::without_url)?;
     if !response.status().is_success() {
-        return Err(format!("the server answered {}", response.status()).into());
+        let mut redactor = Redactor::default();
+        redactor.add_url(&url.parse()?, true);
+        let why = redactor.read_explanation(&mut response).await;
+        return Err(format!("the server answered {}{why}", response.status()).into());
     }
     let (mut file, mut bytes) = (File::create(path)?, 0);
     while let Some(chunk) = response.chunk().await? {

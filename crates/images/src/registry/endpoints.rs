@@ -6,6 +6,7 @@ use std::sync::{Arc, PoisonError, RwLock};
 use kelson_model::config::ConfigValues;
 use kelson_model::id::Digest;
 use kelson_trust::Secret;
+use kelson_trust::{Redactor, is_loopback_url};
 use oci_client::Reference;
 use reqwest::{Client, Url};
 use tokio::sync::OnceCell;
@@ -134,12 +135,14 @@ impl Registries {
             let client = self.client(url).await?;
             let response =
                 http::send(|| http::from_offset(client.get(url.clone()), offset)).await?;
-            http::check(&response).map(|()| response)
+            let mut secrets = Redactor::default();
+            secrets.add_url(url, false);
+            http::check(response, &secrets).await
         })
     }
 
     async fn client(&self, url: &Url) -> Result<Client, Error> {
-        let is_remote = !http::is_loopback(url);
+        let is_remote = !is_loopback_url(url);
         let shared = self.current();
         let cell = if is_remote {
             &shared.remote
@@ -220,7 +223,7 @@ impl Registries {
         }
         let host = reference.resolve_registry();
         let secure = http::parse_url(&format!("https://{host}"))?;
-        let may_be_plain = http::is_loopback(&secure)
+        let may_be_plain = is_loopback_url(&secure)
             || cluster.is_some_and(|it| it.is_insecure)
             || settings.insecure.iter().any(|it| canonical(it) == registry);
         let mut result = attempt(secure, false).await;

@@ -8,8 +8,11 @@
 
 use std::path::{Path, PathBuf};
 
+use base64::Engine as _;
+use base64::prelude::BASE64_STANDARD;
 use http_auth::ChallengeRef;
 use kelson_model::id::Digest;
+use kelson_trust::Redactor;
 use oci_client::Reference;
 use oci_client::manifest::{
     IMAGE_MANIFEST_LIST_MEDIA_TYPE, IMAGE_MANIFEST_MEDIA_TYPE, OCI_IMAGE_INDEX_MEDIA_TYPE,
@@ -93,9 +96,9 @@ impl Session {
     pub(super) async fn resolve(&self, name: &str) -> Result<Digest, Error> {
         let path = format!("manifests/{name}");
         let response = self.send(Method::HEAD, &path, 0).await?;
-        if ![StatusCode::METHOD_NOT_ALLOWED, StatusCode::NOT_IMPLEMENTED]
-            .contains(&response.status())
-        {
+        // A server may lack HEAD, and only a GET has a body that explains a refusal. Repeating a
+        // wrong password or a request over the rate limit would do harm.
+        if matches!(response.status().as_u16(), 0..=399 | 401 | 429 | 500 | 502..) {
             let response = self.successful(response).await?;
             let stated = response.headers().get("docker-content-digest");
             let stated = || stated?.to_str().ok()?.parse::<Digest>().ok();
@@ -192,17 +195,23 @@ impl Session {
         Ok(response)
     }
 
-    /// Turns an unsuccessful status into an error, with the registry's error code. Its message is
-    /// left out, since it may quote the request.
-    async fn successful(&self, mut response: Response) -> Result<Response, Error> {
-        let Err(mut error) = http::check(&response) else {
-            return Ok(response);
-        };
-        let start = response.chunk().await.ok().flatten().unwrap_or_default();
-        let answer: Value = serde_json::from_slice(&start).unwrap_or_default();
-        if let Some(code) = answer.pointer("/errors/0/code").and_then(Value::as_str) {
-            error = error.with_message(format!("{error} ({code:.40})"));
+    /// Turns an unsuccessful status into an error, with the registry's explanation.
+    async fn successful(&self, response: Response) -> Result<Response, Error> {
+        let mut secrets = Redactor::default();
+        for login in [&self.login, &*self.authorization.lock().await] {
+            match login {
+                Login::Anonymous => {}
+                Login::Password(user, password) => {
+                    secrets.add(password);
+                    secrets.add(&BASE64_STANDARD.encode(format!("{user}:{password}")));
+                }
+                Login::IdentityToken(token) | Login::Bearer(token) => secrets.add(token),
+            }
         }
+        let mut error = match http::check(response, &secrets).await {
+            Ok(response) => return Ok(response),
+            Err(error) => error,
+        };
         if error.kind() == ErrorKind::Denied && self.login == Login::Anonymous {
             let hint = "no pullSecret has credentials for this registry";
             error = error.with_message(format!("{error} ({hint})"));

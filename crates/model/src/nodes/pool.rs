@@ -53,4 +53,6 @@ pub struct AcmeIssuer {
     pub email: Option<String>,
     /// PEM roots for its HTTPS endpoint; absent: those of the host.
     pub ca: Option<String>,
+    /// The kind of certificate to order; absent: the CA's default.
+    pub profile: Option<String>,
 }

@@ -2,7 +2,9 @@
 
 use std::time::{SystemTime, UNIX_EPOCH};
 
-use kelson_trust::{ExpectedClaims, Fetcher, OidcIdentity, OidcTokenError, ProviderKeys};
+use kelson_trust::{
+    ExpectedClaims, ExternalTls, Fetcher, OidcIdentity, OidcTokenError, ProviderKeys, Proxies,
+};
 use ring::rand::SystemRandom;
 use ring::signature::{ECDSA_P256_SHA256_FIXED_SIGNING, EcdsaKeyPair, KeyPair as _};
 use rustls::pki_types::PrivateKeyDer;
@@ -240,12 +242,10 @@ async fn https_goes_through_the_proxy_unless_the_host_is_exempt() {
     let (port, own) = serve(&TLS13, vec![("/".to_owned(), Issuer::new("a").published())]).await;
     let fetch = async |variables: &[(&str, &str)]| {
         let variable = |name: &str| Some(variables.iter().find(|it| it.0 == name)?.1.to_owned());
-        let fetcher = Fetcher::with_roots([own.clone()]).unwrap();
+        let tls = ExternalTls::with_roots([own.clone()]).unwrap();
+        let fetcher = Fetcher::new(&tls, &Proxies::from_variables(variable)).unwrap();
         let url = format!("https://localhost:{port}/");
-        fetcher
-            .with_proxy_variables(variable)
-            .keys("x", Some(&url))
-            .await
+        fetcher.keys("x", Some(&url)).await
     };
     let proxy = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = proxy.local_addr().unwrap();

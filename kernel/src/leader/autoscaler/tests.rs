@@ -87,9 +87,15 @@ async fn until_why(peer: &Peer, name: &str, text: &str) -> Value {
 }
 
 async fn configure(peer: &Peer, name: &str, fields: Value) -> String {
-    kelson_trust::install_tls_provider();
     let body = json!({"principal": Principal::kernel(), "kind": "prometheus", "name": name, "fields": fields});
-    let client = reqwest::Client::builder().no_proxy().build().unwrap();
+    let tls = kelson_trust::ExternalTls::with_roots([]).unwrap();
+    let (proxies, timeout) = (
+        kelson_trust::Proxies::default(),
+        std::time::Duration::from_secs(10),
+    );
+    let client = kelson_trust::outbound_client(&tls, &proxies, timeout)
+        .build()
+        .unwrap();
     let request = client.post(format!("http://{}/v1/config", peer.address));
     let response = request
         .header("content-type", "application/json")

@@ -112,7 +112,9 @@ impl Order {
             .map_err(message)?;
         let ordering = async {
             let account = AcmeAccount::restore(&self.issuer, credentials.expose()).await?;
-            account.order(&self.hosts).await
+            account
+                .order(&self.hosts, self.issuer.profile.as_deref(), None)
+                .await
         };
         let pem = ordering.await;
         // The controller then registers one account for all Routes.

@@ -159,6 +159,7 @@ fn check(state: &State, key: &ObjectKey, spec: &Value) -> Result<(), Refusal> {
         (NAMESPACE, "/security/grants", GRANTS_SINCE),
         (CLUSTER, "/backup", BACKUPS_SINCE),
         (NAMESPACE, "/maxLimits", LIMITS_SINCE),
+        ("AgentPool", "/ingress/acme/profile", 5),
         ("Service", "/restart/policy", 4),
         ("Service", "/startOrder", 4),
         ("Daemon", "/update/onFailure", 4),

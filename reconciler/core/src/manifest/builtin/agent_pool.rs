@@ -68,6 +68,7 @@ fn ingress_schema() -> Value {
                     "directory": {"description": "The https URL of the ACME directory.", "type": "string", "maxLength": 1024, "pattern": "^https://([A-Za-z0-9.-]+|\\[[0-9a-fA-F:]+\\])(:[0-9]{1,5})?(/[A-Za-z0-9._~%/:=?&+-]*)?$"},
                     "acceptTerms": {"description": "Accept the CA's terms of service.", "type": "boolean"},
                     "email": {"description": "The contact address, sent when the account is created.", "type": "string", "minLength": 3, "maxLength": 254},
+                    "profile": {"description": "The CA's certificate profile, such as `shortlived`. It applies from the next order. Default: the CA's.", "type": "string", "minLength": 1, "maxLength": 64},
                     "ca": {"description": "PEM roots to trust for the directory. Default: those of the leader's host.", "type": "string", "minLength": 1, "maxLength": 65536},
                 },
             },

@@ -2,16 +2,16 @@
 
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use http::response::Parts;
 use httpdate::parse_http_date;
+use reqwest::Response;
 
 /// Reads `Retry-After`, as seconds or a date, or else the reset time of an exhausted rate limit.
-pub(crate) fn retry_after(response: &Parts) -> Option<Duration> {
-    let header = |name: &str| response.headers.get(name)?.to_str().ok();
+pub fn retry_after(response: &Response) -> Option<Duration> {
+    let header = |name: &str| response.headers().get(name)?.to_str().ok();
     let seconds = |name: &str| header(name)?.parse().ok().map(Duration::from_secs);
     let date = |name: &str| parse_http_date(header(name)?).ok();
     let reset = || {
-        let is_limited = matches!(response.status.as_u16(), 403 | 429)
+        let is_limited = matches!(response.status().as_u16(), 403 | 429)
             && header("x-ratelimit-remaining") == Some("0");
         UNIX_EPOCH.checked_add(seconds("x-ratelimit-reset").filter(|_| is_limited)?)
     };
