@@ -4,6 +4,7 @@
 //! node uses the volume, including tasks that the kernel has marked lost.
 
 use std::io;
+use std::os::unix::fs::DirBuilderExt as _;
 use std::path::Path;
 use std::process::Stdio;
 use std::sync::Arc;
@@ -134,7 +135,11 @@ pub(crate) async fn serve(supervisor: &Supervisor, stream: &Stream) -> Outcome {
                 let [data, _] = BACKUP_ENTRIES;
                 let directory = directory.clone();
                 blocking(move || {
-                    std::fs::create_dir_all(directory.join(data))?;
+                    let mut builder = std::fs::DirBuilder::new();
+                    builder
+                        .recursive(true)
+                        .mode(0o700)
+                        .create(directory.join(data))?;
                     std::fs::File::open(directory)?.sync_all()
                 })
                 .await?;

@@ -141,6 +141,7 @@ pub(crate) struct QueryParams {
     pub(super) workloads: Option<bool>,
     pub(super) to: Option<String>,
     pub(super) store: Option<String>,
+    pub(super) backup: Option<String>,
     children: bool,
     pub(super) abort: bool,
     pub(super) anyway: bool,

@@ -166,6 +166,9 @@ fn workloads() -> Vec<Route> {
         get::<backup_status::BackupList>("/v1/backups", "List the backups in the stores")
             .read("namespace store")
             .to(handlers::store_backups::backups),
+        download("/v1/backups/dump", "Download a dump", BINARY)
+            .query("namespace store backup")
+            .to(handlers::dumps::read),
         get::<List<backup_status::BackupStatus>>("/v1/backups/status", "Get the status of backups")
             .query(CHILDREN)
             .read("namespace")

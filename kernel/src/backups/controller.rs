@@ -79,7 +79,7 @@ pub(crate) async fn run_backups(leader: LeaderTerm) -> LeaderLoopResult {
             if let Err(error) = &result {
                 warn!(repository = %job.repository, error, "a backup job failed");
             }
-            planner.finish(&job, result, leader.wall());
+            planner.finish_unit(&job, result, leader.wall());
         }
     }
     Ok(())

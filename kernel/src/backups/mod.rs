@@ -6,6 +6,7 @@
 
 mod control_plane;
 mod controller;
+mod dumps;
 mod jobs;
 mod planner;
 mod repositories;

@@ -4,6 +4,8 @@
 //! missed ones collapse into one. Retention runs only after a verified backup of its series, and
 //! never during a restore or on a repository that failed its scrub.
 
+mod units;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
@@ -45,6 +47,8 @@ pub struct BackupJob {
     pub repository: ObjectKey,
     /// What to do.
     pub work: BackupWork,
+    /// The backups of the same task's other volumes, which are taken with this one.
+    pub companions: Vec<BackupJob>,
     /// The store's location and the settings when it was planned.
     location: String,
     settings: Settings,
@@ -186,6 +190,7 @@ impl BackupPlanner {
                 self.records.insert(owner.clone(), record);
             }
         }
+        let mut queue = self.put_dependencies_first(state, now, queue);
         queue.sort_by_key(|it| it.0);
         queue
             .into_iter()
@@ -344,6 +349,7 @@ impl BackupPlanner {
         if job.repository.kind != CLUSTER && (peers.count() >= limit || own.count() >= limit - 1) {
             return None;
         }
+        job.companions = units::companions(state, &job);
         self.set_progress(&job, BackupProgress::default());
         self.running.push(job.clone());
         Some(job)
@@ -514,6 +520,7 @@ fn job_for(state: &State, (owner, store): (&ObjectKey, &str), work: BackupWork) 
         },
         location: spec.and_then(|it| it.location().ok()).unwrap_or_default(),
         work,
+        companions: Vec::new(),
         agent: None,
     }
 }

@@ -43,6 +43,8 @@ enum BackupAction {
         #[arg(long)]
         wait: bool,
     },
+    /// Print a dump
+    Cat(super::backup_cat::Cat),
     /// List the backups in the stores, including those of other clusters
     List {
         /// Only those of NAME or KIND/NAME, which need not exist any more
@@ -85,6 +87,7 @@ pub(crate) async fn run(arguments: &Backup, context: &Context) -> Result<Exit> {
             }
             Ok(report(&list.errors))
         }
+        BackupAction::Cat(cat) => cat.run(&client, context).await,
         BackupAction::Restore(restore) => restore.run(&client, context).await,
         BackupAction::Status { object } => {
             let mut rows = statuses(&client, limit.as_ref()).await?;
@@ -142,8 +145,12 @@ async fn answered(client: &Client, key: &ObjectKey, request: Index) -> Result<Ve
         let found = statuses(client, Some(&key.namespace))
             .await
             .and_then(|mut rows| {
-                rows.retain(|it| it.object == *key);
-                match rows.is_empty() {
+                // Its own dependencies have answered the request before it.
+                let prefix = format!("{}-", key.name);
+                rows.retain(|it| {
+                    it.object == *key || it.object.name.starts_with(&prefix) && it.served >= request
+                });
+                match rows.iter().all(|it| it.object != *key) {
                     true => Err(Failure::new(
                         Exit::Refused,
                         format!("{key} is no longer backed up"),

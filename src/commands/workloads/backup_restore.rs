@@ -61,7 +61,7 @@ pub(super) struct Restore {
     /// Proceed after the preview
     #[arg(long)]
     yes: bool,
-    /// Wait until the new volumes are in place; exit 1 if a restore fails
+    /// Wait until the new volumes are in use and dumps are loaded; exit 1 if a restore fails
     #[arg(long)]
     wait: bool,
 }
@@ -159,7 +159,13 @@ impl Restore {
                 .get_as("/v1/volumes/restorable", &scope(limit))
                 .await?;
             let (running, mut ids) = (transfers(client, limit).await?.items, Vec::new());
-            for key in keys.items.into_iter().filter(|it| seen.insert(it.clone())) {
+            // The restore of an object covers its own dependencies, whose names are longer.
+            let mut keys = keys.items;
+            keys.sort_by_key(|it| it.name.len());
+            for key in keys {
+                if !seen.insert(key.clone()) {
+                    continue;
+                }
                 if let Some(it) = running.iter().find(|it| {
                     it.object == key && it.operation == "restore" && !it.phase.is_terminal()
                 }) {
@@ -167,7 +173,10 @@ impl Restore {
                     continue;
                 }
                 let attempt = async {
-                    match self.preview(client, &key).await? {
+                    let preview = self.preview(client, &key).await?;
+                    let dependencies = preview.request.dependencies.iter();
+                    seen.extend(dependencies.map(|it| it.object.clone()));
+                    match preview {
                         it if it.backups.is_empty() => eprint_line(&sanitize(&format!(
                             "{key} has no backups of its volumes without data"
                         ))),
@@ -229,40 +238,38 @@ fn show_previews(context: &Context, previews: Vec<RestorePreview>) -> Result<Exi
 }
 
 fn describe(preview: &RestorePreview) -> String {
-    let (request, now) = (&preview.request, now());
-    let mut lines = vec![format!("Restore {}:", request.object)];
-    for ((volume, backup), agent) in request
-        .volumes
-        .iter()
-        .zip(&preview.backups)
-        .zip(&preview.agents)
-    {
-        let size = backup
-            .size
-            .map(|it| format!(", {}", it.humanize()))
-            .unwrap_or_default();
-        lines.push(format!(
-            "  {} of slot {} on {agent}, from backup {} of {} ({} old, {}{size}, cluster {:.8})",
-            volume.name,
-            volume.slot,
-            backup.short_id(),
-            backup.object,
-            age(&backup.time.to_string(), now),
-            method_label(backup),
-            backup.cluster
-        ));
+    let (mut lines, now) = (Vec::new(), now());
+    let mut sources = preview.backups.iter().zip(&preview.agents);
+    let list = |title: &str, items: &[String]| {
+        (!items.is_empty()).then(|| format!("  {title}: {}", items.join(", ")))
+    };
+    for restored in preview.request.objects() {
+        lines.push(match lines.is_empty() {
+            true => format!("Restore {}:", restored.object),
+            false => format!("and its dependency {}:", restored.object),
+        });
+        for (volume, (backup, agent)) in restored.volumes.iter().zip(sources.by_ref()) {
+            let size = backup
+                .size
+                .map(|it| format!(", {}", it.humanize()))
+                .unwrap_or_default();
+            lines.push(format!(
+                "  {} of slot {} on {agent}, from backup {} of {} ({} old, {}{size}, cluster {:.8})",
+                volume.name,
+                volume.slot,
+                backup.short_id(),
+                backup.object,
+                age(&backup.time.to_string(), now),
+                method_label(backup),
+                backup.cluster
+            ));
+        }
+        let is_empty = |slot: &&u32| restored.volumes.iter().all(|it| it.slot != **slot);
+        let empty = Vec::from_iter(restored.emptied.iter().filter(is_empty).map(u32::to_string));
+        lines.extend(list("slots that restart empty", &empty));
     }
-    let empty = request
-        .emptied
-        .iter()
-        .filter(|slot| request.volumes.iter().all(|it| it.slot != **slot));
-    let empty = Vec::from_iter(empty.map(u32::to_string));
-    for (title, items) in [
-        ("slots that restart empty", &empty),
-        ("tasks that restart", &preview.stopped),
-        ("kept as orphans", &preview.replaced),
-    ] {
-        lines.extend((!items.is_empty()).then(|| format!("  {title}: {}", items.join(", "))));
-    }
+    lines.extend(preview.steps.iter().map(|it| format!("  {it}")));
+    lines.extend(list("tasks that restart", &preview.stopped));
+    lines.extend(list("kept as orphans", &preview.replaced));
     lines.iter().map(|it| sanitize(it) + "\n").collect()
 }

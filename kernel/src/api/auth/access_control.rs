@@ -96,6 +96,8 @@ const ROUTES: &[Route] = &[
     route("/v1/endpoints/prometheus", READER, Scope::MaybeObject),
     route("/v1/virtual-ips", READER, Scope::Namespace),
     route("/v1/backups", READER, Scope::Namespace),
+    // As with `exec`, which can run the same dump.
+    route("/v1/backups/dump", OPERATOR, Scope::Namespace),
     route("/v1/backups/status", READER, Scope::Namespace),
     route("/v1/volumes", READER, Scope::Namespace),
     route("/v1/volumes/transfers", READER, Scope::Namespace),

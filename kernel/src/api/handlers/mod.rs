@@ -7,6 +7,7 @@ pub(crate) mod ca;
 pub(crate) mod config;
 mod cut_connections;
 pub(crate) mod dependencies;
+pub(crate) mod dumps;
 pub(crate) mod endpoints;
 pub(crate) mod enrollment;
 pub(crate) mod frameworks;

@@ -3,8 +3,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use kelson_model::backup_spec::BACKUP_STORE;
-use kelson_model::backup_status::Backup;
+use kelson_model::backup_status::{Backup, BackupRun};
 use kelson_model::object::ObjectKey;
+use kelson_model::time::WallTime;
 use kelson_model::volume_transfer::RestoreQuery;
 use kelson_state::State;
 
@@ -48,13 +49,72 @@ fn destination(
     (is_wanted && !(query.only_missing && state.has_data(key, slot, &name))).then_some((slot, name))
 }
 
-/// Selects the newest verified backups, of the nearest origin. With an ID, it selects that
-/// backup, and those of the slot's other volumes that are nearest to it in time.
+/// The time of the first backup of each run.
+type RunStarts = BTreeMap<BackupRun, WallTime>;
+
+fn run_start(starts: &RunStarts, backup: &Backup) -> WallTime {
+    let start = backup.run.as_ref().and_then(|it| starts.get(it));
+    start.copied().unwrap_or(backup.time)
+}
+
+/// Removes the backups of runs that a crash or retention has left incomplete. If one backup of a
+/// run is unverified, all are.
+fn keep_complete_runs(backups: &mut Vec<Backup>) {
+    let run_of = |it: &Backup| Some((it.cluster.clone(), it.slot, it.run.clone()?));
+    let mut runs = BTreeMap::<_, (usize, bool)>::new();
+    for backup in &*backups {
+        if let Some(run) = run_of(backup) {
+            let (count, is_unverified) = runs.entry(run).or_default();
+            (*count, *is_unverified) = (*count + 1, *is_unverified || backup.unverified);
+        }
+    }
+    backups.retain_mut(|backup| {
+        let Some((run, found)) = run_of(backup).and_then(|it| runs.get_key_value(&it)) else {
+            return true;
+        };
+        backup.unverified = found.1;
+        found.0 >= run.2.volumes
+    });
+}
+
+/// Checks that no selected backup is of a run whose other backups were passed over. A volume that
+/// has lost its `backup` since such a run is left out.
+fn check_runs(
+    state: &State,
+    key: &ObjectKey,
+    backups: &[Backup],
+    selection: &mut Selection,
+) -> Result<(), String> {
+    for ((slot, name), chosen) in selection.clone() {
+        let is_partner =
+            |it: &&Backup| it.run.is_some() && (it.slot, &it.run) == (chosen.slot, &chosen.run);
+        let other = backups.iter().filter(is_partner).find(|partner| {
+            let selected = selection.get(&(slot, partner.volume.clone()));
+            selected.is_some_and(|it| it.id != partner.id)
+        });
+        let Some(other) = other else { continue };
+        let is_backed_up = |name: &str| state.backup_spec(key, name).is_some();
+        if is_backed_up(&name) || !is_backed_up(&other.volume) {
+            return Err(format!(
+                "the backups of '{name}' and '{}' are of different runs; choose a run with --backup {}, or one volume with --volume",
+                other.volume,
+                chosen.short_id()
+            ));
+        }
+        selection.remove(&(slot, name));
+    }
+    Ok(())
+}
+
+/// Selects the newest verified backups, of the nearest origin. With an ID, it selects that backup,
+/// and for the slot's other volumes those of its run, or else the nearest in time. `is_unit`
+/// extends that to the other slots.
 pub(super) fn select(
     state: &State,
     key: &ObjectKey,
     query: &RestoreQuery,
     mut backups: Vec<Backup>,
+    is_unit: bool,
 ) -> Result<Selection, String> {
     let name = query.from_name.as_ref().unwrap_or(&key.name);
     let kind = query
@@ -78,18 +138,39 @@ pub(super) fn select(
         }
     });
     let named = named.transpose()?;
+    if query.volume.is_none() {
+        keep_complete_runs(&mut backups);
+    }
+    let mut starts = RunStarts::new();
+    for backup in &backups {
+        if let Some(run) = &backup.run {
+            let start = starts.entry(run.clone()).or_insert(backup.time);
+            *start = backup.time.min(*start);
+        }
+    }
     match &named {
+        Some(named) if backups.iter().all(|it| it.id != named.id) => {
+            return Err(format!(
+                "the store lacks the backups that were taken together with {}; `--volume {}` restores it alone",
+                named.short_id(),
+                named.volume
+            ));
+        }
         Some(named) => {
             backups.retain(|it| {
                 it.id == named.id
-                    || it.volume != named.volume
-                        && (&it.cluster, it.slot) == (&named.cluster, named.slot)
+                    || (it.slot, &it.volume) != (named.slot, &named.volume)
+                        && it.cluster == named.cluster
+                        && (is_unit || it.slot == named.slot)
             });
             backups.sort_by_key(|it| {
                 (
                     it.id != named.id,
+                    named.run.is_none() || it.run != named.run,
                     it.unverified,
-                    it.time.0.abs_diff(named.time.0),
+                    run_start(&starts, it)
+                        .0
+                        .abs_diff(run_start(&starts, named).0),
                 )
             });
         }
@@ -126,6 +207,7 @@ pub(super) fn select(
             selection.entry(to).or_insert_with(|| backup.clone());
         }
     }
+    check_runs(state, key, &backups, &mut selection)?;
     match (
         selection.is_empty() && !query.only_missing,
         backups.is_empty(),

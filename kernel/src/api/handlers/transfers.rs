@@ -1,26 +1,27 @@
 //! Lists moves and restores, and previews a restore.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use axum::Extension;
 use axum::body::Bytes;
 use axum::extract::State as Shared;
 use axum::http::StatusCode;
 use kelson_model::access::Role;
-use kelson_model::backup_spec::BACKUP_STORE;
+use kelson_model::backup_spec::{BACKUP_STORE, LOADS_SINCE};
+use kelson_model::backup_status::Backup;
 use kelson_model::code::Code;
 use kelson_model::id::Index;
 use kelson_model::object::{Namespace, ObjectKey};
 use kelson_model::principal::Principal;
 use kelson_model::volume_transfer::{
-    ChangeVolumes, RestorePreview, RestoreQuery, RestoreVolumes, RestoredVolume,
+    ChangeVolumes, RestorePreview, RestoreQuery, RestoreVolumes, RestoredObject, RestoredVolume,
 };
 use kelson_state::authz::{AccessScope, Requester};
 use kelson_state::command::Command;
 use kelson_state::report::transfers::transfer_view;
 use kelson_state::{Entry, Reply, State};
 
-use super::restore_selection::{emptied, select};
+use super::restore_selection::{Selection, emptied, select};
 use crate::api::http::{self, HttpError, HttpResult, QueryParams, offload, reply};
 use crate::handle::kernel::Kernel;
 
@@ -128,16 +129,91 @@ pub(crate) async fn preview(
         let allowed = kernel.allow(&who, &[Role::Admin], &AccessScope::ClusterWide);
         allowed.map_err(|it| HttpError::from_refusal(StatusCode::FORBIDDEN, it))?;
     }
+    let is_whole = query.slot.is_none() && query.volume.is_none() && !query.without_dependencies;
+    let mut dependencies = state.own_dependencies(&key);
+    // A copy of an instance may have no backups of its own.
+    let is_copy = query.from_name.is_some() || from != key.namespace;
+    dependencies.retain(|it| is_whole && (is_copy || !protected(&state, it).is_empty()));
+    let backups = list_stores(&kernel, &state, &key, &from, &query).await?;
+    let mut others = Vec::new();
+    for dependency in dependencies.into_iter().rev() {
+        let suffix = dependency.name.strip_prefix(&key.name).unwrap_or_default();
+        let own = RestoreQuery {
+            from_kind: Some(dependency.kind.clone()),
+            from_name: query.from_name.as_ref().map(|it| format!("{it}{suffix}")),
+            store: None,
+            to: None,
+            ..query.clone()
+        };
+        let backups = list_stores(&kernel, &state, &dependency, &from, &own).await?;
+        others.push((
+            dependency,
+            RestoreQuery {
+                backup: None,
+                ..own
+            },
+            backups,
+        ));
+    }
+    offload(move || {
+        let state = kernel.state();
+        let selection = select(&state, &key, &query, backups, !others.is_empty());
+        let mut selections = vec![(key, selection.map_err(refused)?)];
+        for (dependency, query, backups) in others {
+            let selection = select_dependency(&state, &dependency, &query, backups, &selections);
+            let selection = selection.map_err(refused)?;
+            selections.extend((!selection.is_empty()).then_some((dependency, selection)));
+        }
+        let mut objects = selections.iter().map(|it| restored_object(&state, it));
+        let own = objects
+            .next()
+            .ok_or_else(|| refused("nothing is selected".to_owned()))?;
+        let request = RestoreVolumes {
+            object: own.object,
+            from,
+            to: query.to,
+            volumes: own.volumes,
+            emptied: own.emptied,
+            only_missing: query.only_missing,
+            dependencies: objects.collect(),
+        };
+        let mut preview = RestorePreview {
+            request,
+            steps: selections.iter().flat_map(|it| steps(&state, it)).collect(),
+            backups: selections
+                .into_iter()
+                .flat_map(|it| it.1.into_values())
+                .collect(),
+            agents: Vec::new(),
+            replaced: Vec::new(),
+            stopped: Vec::new(),
+        };
+        if !preview.backups.is_empty() {
+            rehearse(&kernel, state, &mut preview)?;
+        }
+        reply(preview)
+    })
+    .await
+}
+
+/// The backups in the stores that may have those of an object.
+async fn list_stores(
+    kernel: &Kernel,
+    state: &State,
+    key: &ObjectKey,
+    from: &Namespace,
+    query: &RestoreQuery,
+) -> Result<Vec<Backup>, HttpError> {
     let near = state
-        .volumes_of(&key)
+        .volumes_of(key)
         .map(|it| it.agent)
         .find(|it| state.is_agent_ready(*it));
-    let (stores, mut backups) = (stores(&state, &key, &from, &query), Vec::new());
+    let (stores, mut backups) = (stores(state, key, from, query), Vec::new());
     if stores.is_empty() {
         return Err(refused(format!("namespace {from} has no BackupStore")));
     }
     for store in stores {
-        let listed = kernel.list_backups(&from, &store, query.to.or(near)).await;
+        let listed = kernel.list_backups(from, &store, query.to.or(near)).await;
         let listed =
             listed.map_err(|why| refused(format!("cannot read the store {store}: {why}")))?;
         if let Some(why) = listed.errors.first().filter(|_| query.backup.is_none()) {
@@ -147,39 +223,80 @@ pub(crate) async fn preview(
         }
         backups.extend(listed.items);
     }
-    offload(move || {
-        let state = kernel.state();
-        let selection = select(&state, &key, &query, backups).map_err(refused)?;
-        let volumes = selection.iter().map(|((slot, name), it)| RestoredVolume {
-            slot: *slot,
-            name: name.clone(),
-            store: it.store.clone(),
-            backup: it.id.clone(),
-            origin: None,
-        });
-        let request = RestoreVolumes {
-            emptied: emptied(&state, &key, &selection),
-            object: key,
-            from,
-            to: query.to,
-            volumes: volumes.collect(),
-            only_missing: query.only_missing,
-            dependencies: Vec::new(),
-        };
-        let mut preview = RestorePreview {
-            request,
-            backups: selection.into_values().collect(),
-            agents: Vec::new(),
-            replaced: Vec::new(),
-            stopped: Vec::new(),
-            steps: Vec::new(),
-        };
-        if !preview.backups.is_empty() {
-            rehearse(&kernel, state, &mut preview)?;
-        }
-        reply(preview)
+    Ok(backups)
+}
+
+/// Selects the last backups of a dependency that precede those of its users, so that it refers to
+/// no data that they lack.
+fn select_dependency(
+    state: &State,
+    key: &ObjectKey,
+    query: &RestoreQuery,
+    mut backups: Vec<Backup>,
+    selected: &[(ObjectKey, Selection)],
+) -> Result<Selection, String> {
+    let users = selected
+        .iter()
+        .filter(|it| state.own_dependencies(&it.0).contains(key));
+    let Some(first) = users.flat_map(|it| it.1.values()).min_by_key(|it| it.time) else {
+        return Ok(Selection::new());
+    };
+    let name = query.from_name.as_ref().unwrap_or(&key.name);
+    if protected(state, key).is_empty() && backups.iter().all(|it| it.object.name != *name) {
+        return Ok(Selection::new());
+    }
+    backups.retain(|it| it.time <= first.time);
+    select(state, key, query, backups, false).map_err(|why| {
+        format!(
+            "the dependency {key} cannot be restored to {}: {why}; --without-dependencies leaves it as it is",
+            first.time
+        )
     })
-    .await
+}
+
+fn restored_object(state: &State, (key, selection): &(ObjectKey, Selection)) -> RestoredObject {
+    let volumes = selection.iter().map(|((slot, name), it)| RestoredVolume {
+        slot: *slot,
+        name: name.clone(),
+        store: it.store.clone(),
+        backup: it.id.clone(),
+        origin: (it.file.is_some() || it.object.namespace != key.namespace)
+            .then(|| it.into())
+            .filter(|_| state.cluster_version >= LOADS_SINCE),
+    });
+    RestoredObject {
+        object: key.clone(),
+        volumes: volumes.collect(),
+        emptied: emptied(state, key, selection),
+    }
+}
+
+/// Describes what happens to dumps, and to data that leaves its namespace.
+fn steps(state: &State, (key, selection): &(ObjectKey, Selection)) -> BTreeSet<String> {
+    let mut steps = BTreeSet::new();
+    for ((_, name), backup) in selection {
+        let commands = state
+            .restore_commands(key, name, &backup.into())
+            .ok()
+            .flatten();
+        let (load, masks) = commands.map(|it| (it.load, it.masks)).unwrap_or_default();
+        let volume = format!("{name} of {}/{}", key.kind, key.name);
+        steps.extend(backup.file.as_ref().map(|file| match load {
+            Some(_) => {
+                format!("{volume} starts empty, and gets no traffic until `load` has read {file}")
+            }
+            None => format!(
+                "{volume} gets only the file {file}, which the workload has to load when it starts"
+            ),
+        }));
+        if backup.object.namespace != key.namespace {
+            steps.insert(match masks.is_empty() {
+                true => format!("{volume} is not masked: it has no `backup.mask`"),
+                false => format!("{volume} gets no traffic until `mask` has succeeded"),
+            });
+        }
+    }
+    steps
 }
 
 /// Applies the request to a copy of the state, and adds its effects to the preview.
@@ -204,9 +321,21 @@ fn rehearse(
         return Err(HttpError::from_refusal(StatusCode::CONFLICT, refusal));
     }
     if let Some(transfer) = state.active_transfer(index) {
-        preview
-            .agents
-            .extend(transfer.parts.iter().map(|it| it.agent.to_string()));
+        for RestoredObject {
+            object, volumes, ..
+        } in preview.request.objects()
+        {
+            let new = transfer
+                .parts
+                .iter()
+                .filter_map(|it| state.volumes.get(&it.volume));
+            let agents = BTreeMap::from_iter(
+                new.filter(|it| it.object == object)
+                    .map(|it| (it.slot, it.agent)),
+            );
+            let agents = volumes.iter().filter_map(|it| agents.get(&it.slot));
+            preview.agents.extend(agents.map(ToString::to_string));
+        }
         preview.replaced.extend(
             state
                 .replaced_by(transfer)

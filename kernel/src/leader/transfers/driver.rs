@@ -1,8 +1,9 @@
 //! Takes each active transfer through its phases.
 //!
 //! *Flow*: fill all volumes as far as the running tasks allow, stop the tasks, send the final
-//! difference, switch. *Guarantees*: an interruption is retried, and resumes from what the target
-//! has. Stopped tasks wait only briefly for that: then the transfer fails and they start again.
+//! difference, switch, and run the commands of a restore. *Guarantees*: an interruption is retried,
+//! and resumes from what the target has. Stopped tasks wait only briefly for that: then the
+//! transfer fails and they start again.
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::{Arc, Mutex, PoisonError, Weak};
@@ -24,6 +25,7 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::fill::{Connection, fill};
+use super::load::run_commands;
 use crate::handle::leader_term::{LeaderLoopResult, LeaderTerm};
 use crate::handle::throttled_watch::ThrottledWatch;
 
@@ -85,16 +87,35 @@ pub(super) struct Driver {
 
 impl Driver {
     async fn run(self) {
+        if self.is_in(TransferPhase::Reverting) {
+            return self.revert().await;
+        }
+        let reverting = self.wait_for(|_, it| (it.phase == TransferPhase::Reverting).then_some(()));
         let obstacle = self.wait_for(|state, it| state.transfer_obstacle(it));
         let failure = tokio::select! {
             outcome = self.retry() => outcome.err().map(|it| it.message),
             obstacle = obstacle => obstacle.ok(),
+            _ = reverting => None,
             () = self.keep_reporting() => None,
         };
         if let Some(why) = failure.filter(|_| self.transfer().is_ok())
             && let Err(error) = self.propose(AdvanceVolumes::Fail(self.id, why)).await
         {
             tracing::warn!(transfer = self.id.0, %error, "cannot record the failure of a transfer");
+        }
+    }
+
+    /// Returns to the old volumes once the tasks have exited. Until then, a new driver repeats it.
+    async fn revert(&self) {
+        let exited =
+            self.wait_for(|state, it| state.tasks_of_slots(&it.slots).is_empty().then_some(()));
+        // The agent of a stopping task may have become unreachable, so a timeout counts too.
+        if !matches!(timeout(SWITCH_PATIENCE, exited).await, Ok(Err(_)))
+            && let Err(error) = self
+                .propose(AdvanceVolumes::Fail(self.id, String::new()))
+                .await
+        {
+            tracing::warn!(transfer = self.id.0, %error, "cannot undo a failed restore; will retry");
         }
     }
 
@@ -106,12 +127,18 @@ impl Driver {
             .ok_or_else(ended)
     }
 
-    fn is_switching(&self) -> bool {
-        self.transfer()
-            .is_ok_and(|it| it.phase == TransferPhase::Switching)
+    fn is_in(&self, phase: TransferPhase) -> bool {
+        self.transfer().is_ok_and(|it| it.phase == phase)
     }
 
-    async fn wait_for<T>(&self, find: impl Fn(&State, &Transfer) -> Option<T>) -> Outcome<T> {
+    fn is_switching(&self) -> bool {
+        self.is_in(TransferPhase::Switching)
+    }
+
+    pub(super) async fn wait_for<T>(
+        &self,
+        find: impl Fn(&State, &Transfer) -> Option<T>,
+    ) -> Outcome<T> {
         let mut view = ThrottledWatch::new(self.leader.watch());
         loop {
             let state = view.latest();
@@ -162,6 +189,23 @@ impl Driver {
     }
 
     async fn attempt(&self) -> Outcome {
+        if !self.transfer()?.phase.is_provisional() {
+            self.copy_and_switch().await?;
+        }
+        let transfer = self.transfer().ok();
+        let Some(transfer) = transfer.filter(|it| it.phase == TransferPhase::Loading) else {
+            return Ok(());
+        };
+        // A mask may concern the data of several volumes, so loads come first.
+        let mut parts = Vec::from_iter(&transfer.parts);
+        parts.sort_by_key(|it| !it.is_loaded());
+        for part in parts {
+            run_commands(self, part).await?;
+        }
+        self.propose(AdvanceVolumes::Loaded(self.id)).await
+    }
+
+    async fn copy_and_switch(&self) -> Outcome {
         let transfer = self.transfer()?;
         let filled = try_join_all(Vec::from_iter(
             transfer.parts.iter().map(|it| fill(self, it)),
@@ -233,6 +277,10 @@ impl Driver {
                 .send_modify(|it| it.message = format!("queued behind other copies of {agent}"));
         }
         limit.acquire_owned().await.ok()
+    }
+
+    pub(super) fn set_message(&self, message: String) {
+        self.status.send_modify(|it| it.message = message);
     }
 
     pub(super) fn record_progress(&self, volume: VolumeId, done: Bytes, total: Bytes) {

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use kelson_model::backup_status::Backup;
 use kelson_model::id::{AgentId, VolumeId};
 use kelson_model::object::ObjectKey;
 use kelson_model::volume_transfer::{TransferOrder, TransferReport};
@@ -11,6 +12,7 @@ use kelson_proto::v1::{StreamFault, VolumeTransferRequest};
 use kelson_proto::{Stream, StreamError};
 use kelson_state::State;
 use kelson_state::record::{TransferPart, TransferSource};
+use serde_json::Value;
 
 use super::driver::{Driver, Outcome, ended};
 
@@ -20,7 +22,7 @@ const PORTS: usize = 64;
 const CAUSE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The request stream of one agent.
-struct Side {
+pub(super) struct Side {
     agent: AgentId,
     /// The new volume.
     volume: VolumeId,
@@ -32,7 +34,7 @@ fn unexpected() -> StreamError {
 }
 
 impl Side {
-    async fn open(
+    pub(super) async fn open(
         driver: &Driver,
         agent: AgentId,
         volume: VolumeId,
@@ -78,7 +80,7 @@ impl Side {
         }
     }
 
-    async fn expect(&self, driver: &Driver, expected: TransferReport) -> Outcome {
+    pub(super) async fn expect(&self, driver: &Driver, expected: TransferReport) -> Outcome {
         (self.next(driver).await? == expected)
             .then_some(())
             .ok_or_else(unexpected)
@@ -205,14 +207,14 @@ async fn copy(
     Ok(Some(connection))
 }
 
-async fn restore(driver: &Driver, part: &TransferPart, store: &ObjectKey, id: &str) -> Outcome {
-    let (_permit, kernel) = (driver.permit(part.agent).await, &driver.leader);
-    let label = kernel
-        .state()
-        .volumes
-        .get(&part.volume)
-        .ok_or_else(ended)?
-        .label();
+/// Finds a backup as the agent of a new volume sees the store. Returns it with the store's keys.
+pub(super) async fn find_backup(
+    driver: &Driver,
+    part: &TransferPart,
+    store: &ObjectKey,
+    id: &str,
+) -> Outcome<(Value, Box<Backup>)> {
+    let kernel = &driver.leader;
     let access = kernel
         .backup_access(&store.namespace, &store.name)
         .await
@@ -226,21 +228,31 @@ async fn restore(driver: &Driver, part: &TransferPart, store: &ObjectKey, id: &s
         Some(why) => StreamError::unavailable(why.clone()),
         None => StreamError::failed(format!("{} finds no backup {id:.8} in {store}", part.agent)),
     })?;
-    let (size, access) = (
-        backup.size,
-        serde_json::to_value(access).map_err(StreamError::failed)?,
-    );
-    let side = Side::open(
-        driver,
-        part.agent,
-        part.volume,
-        TransferOrder::Restore {
+    let access = serde_json::to_value(access).map_err(StreamError::failed)?;
+    Ok((access, Box::new(backup)))
+}
+
+async fn restore(driver: &Driver, part: &TransferPart, store: &ObjectKey, id: &str) -> Outcome {
+    let _permit = driver.permit(part.agent).await;
+    let label = driver
+        .leader
+        .state()
+        .volumes
+        .get(&part.volume)
+        .ok_or_else(ended)?
+        .label();
+    // Also for a dump, so that no task stops for a store that cannot be read.
+    let (access, backup) = find_backup(driver, part, store, id).await?;
+    let size = backup.size.filter(|_| !part.is_loaded());
+    let order = match part.is_loaded() {
+        true => TransferOrder::CreateEmpty(label),
+        false => TransferOrder::Restore {
             label,
             access,
-            backup: Box::new(backup),
+            backup,
         },
-    )
-    .await?;
+    };
+    let side = Side::open(driver, part.agent, part.volume, order).await?;
     side.expect(driver, TransferReport::Filled).await?;
     if let Some(size) = size {
         driver.record_progress(part.volume, size, size);

@@ -9,6 +9,7 @@ use kelson_backoff::Backoff;
 use kelson_model::backup_status::Backup;
 use kelson_model::id::{AgentId, VolumeId};
 use kelson_model::object::Namespace;
+use kelson_model::volume_transfer::TransferPhase;
 use kelson_state::State;
 use kelson_state::command::{AdvanceVolumes, Command};
 use kelson_state::record::Volume;
@@ -44,7 +45,9 @@ pub(crate) async fn run_holds(leader: LeaderTerm) -> LeaderLoopResult {
                 agent,
                 ..
             } = &**volume;
-            if state.transfer_of(object, *slot).is_some()
+            // A load needs its task, which may also mount volumes that are not restored.
+            let transfer = state.transfer_of(object, *slot);
+            if transfer.is_some_and(|it| it.phase != TransferPhase::Loading)
                 || state.objects.get(object).is_none_or(|it| it.is_removed)
             {
                 continue;

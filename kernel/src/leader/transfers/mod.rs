@@ -6,6 +6,7 @@
 mod driver;
 mod fill;
 mod holds;
+mod load;
 
 pub(super) use driver::run_transfers;
 pub(super) use holds::run_holds;

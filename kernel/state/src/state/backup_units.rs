@@ -6,10 +6,10 @@ use kelson_model::object::ObjectKey;
 use super::State;
 
 impl State {
-    /// The dependencies that belong to an object and have backups, each before those that depend
-    /// on it. Such a dependency is in `lifecycle.dependsOn` and the same namespace, and is named
-    /// `OBJECT-SUFFIX`, as packages name those that an instance does not share.
-    pub fn backup_dependencies(&self, key: &ObjectKey) -> Vec<ObjectKey> {
+    /// The dependencies that belong to an object, each before those that depend on it. Such a
+    /// dependency is in `lifecycle.dependsOn` and the same namespace, and is named `OBJECT-SUFFIX`,
+    /// as packages name those that an instance does not share.
+    pub fn own_dependencies(&self, key: &ObjectKey) -> Vec<ObjectKey> {
         let object = self
             .objects
             .get(key)
@@ -22,23 +22,17 @@ impl State {
             if dependency.namespace == key.namespace
                 && suffix.is_some_and(|it| it.starts_with('-'))
                 && !found.contains(&dependency)
-                && self.has_backups(&dependency)
+                && self
+                    .objects
+                    .get(&dependency)
+                    .is_some_and(|it| !it.is_removed)
             {
-                for it in self.backup_dependencies(&dependency) {
+                for it in self.own_dependencies(&dependency) {
                     found.extend((!found.contains(&it)).then_some(it));
                 }
                 found.push(dependency);
             }
         }
         found
-    }
-
-    fn has_backups(&self, key: &ObjectKey) -> bool {
-        let Some(object) = self.objects.get(key).filter(|it| !it.is_removed) else {
-            return false;
-        };
-        let mut volumes = object.newest_templates().flat_map(|it| &it.volumes);
-        self.is_shared_volume(key) && self.backup_spec(key, "").is_some()
-            || volumes.any(|it| it.backup.as_ref().is_some_and(|it| it.is_on()))
     }
 }

@@ -56,7 +56,9 @@ pub(crate) fn create(
             hint,
         ));
     }
-    for key in state.backup_dependencies(key).iter().chain([key]) {
+    let mut dependencies = state.own_dependencies(key);
+    dependencies.retain(|it| !state.backup_targets(it).is_empty());
+    for key in dependencies.iter().chain([key]) {
         let mut record = state.backups.get(key).cloned().unwrap_or_default();
         record.requested = context.index;
         state.put_backups(key, record);

@@ -398,7 +398,7 @@ fn check_restored_object(
         .dependencies
         .iter()
         .filter(|it| it.object == *object);
-    let is_own = object == key || state.backup_dependencies(key).contains(object);
+    let is_own = object == key || state.own_dependencies(key).contains(object);
     if !is_own || listed.count() != usize::from(object != key) {
         return Err(refuse(
             format!("{object} is listed twice, or is no dependency of {key}"),
