@@ -7,6 +7,7 @@
 
 mod compose;
 mod conversion;
+mod databases;
 mod files;
 mod input;
 mod kubernetes;

@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use kelson_model::template::Publish;
 
 use crate::OutputFile;
+use crate::databases::DatabaseBackup;
 use crate::pending::Pending;
 use crate::text::{self, MI};
 use crate::workload::{Application, Check, Content, Env, Task, Workload};
@@ -211,7 +212,7 @@ impl Renderer<'_> {
         run
     }
 
-    fn task(&mut self, task: &Task, stem: &str) -> Yaml {
+    fn task(&mut self, task: &Task, stem: &str, database: Option<&DatabaseBackup>) -> Yaml {
         let ports = task.ports.iter().map(|it| {
             map! {
                 "name" => &it.name,
@@ -241,6 +242,10 @@ impl Renderer<'_> {
             let mut entry = map! {"name" => &volume.name, "size" => size, "path" => path};
             entry.set("copyImage", path.and(task.image.as_ref()).map(|_| false));
             entry.extend(&volume.fields);
+            entry.set(
+                "backup",
+                database.and_then(|it| it.for_volume("volume", &volume.name)),
+            );
             volumes.push(entry);
         }
         let mut fields = map! {"run" => self.run(task, stem, false)};
@@ -264,14 +269,14 @@ impl Renderer<'_> {
         fields
     }
 
-    fn spec(&mut self, workload: &Workload, stem: &str) -> Yaml {
+    fn spec(&mut self, workload: &Workload, stem: &str, database: Option<&DatabaseBackup>) -> Yaml {
         let mut init = Vec::new();
         for step in &workload.init {
             let run = self.run(step, &format!("{stem}.{}", step.name), true);
             init.push(map! {"name" => &step.name, "run" => run});
         }
         let mut template = map! {"init" => init};
-        template.extend(&self.task(&workload.main, stem));
+        template.extend(&self.task(&workload.main, stem, database));
         let mut network = map! {"aliases" => workload.aliases.clone()};
         network.extend(&template.field("network"));
         network.extend(&workload.network);
@@ -288,7 +293,7 @@ impl Renderer<'_> {
         let mut sidecars = Vec::new();
         for sidecar in &workload.sidecars {
             let mut fields = map! {"name" => &sidecar.name};
-            fields.extend(&self.task(sidecar, &format!("{stem}.{}", sidecar.name)));
+            fields.extend(&self.task(sidecar, &format!("{stem}.{}", sidecar.name), None));
             sidecars.push(fields);
         }
         spec.set("sidecars", sidecars);
@@ -334,9 +339,13 @@ pub(crate) fn all(app: &mut Application, directory: &str, pending: &Pending) -> 
         pending,
         files: Vec::new(),
     };
-    for it in &workloads {
+    let databases = workloads
+        .iter()
+        .map(|it| (it, DatabaseBackup::of(it, &workloads)));
+    let databases = Vec::from_iter(databases);
+    for (it, database) in &databases {
         let stem = stem(&it.namespace, &it.name, default);
-        let spec = renderer.spec(it, &stem);
+        let spec = renderer.spec(it, &stem, database.as_ref());
         let bytes = document(
             it.kind,
             &it.name,
@@ -367,7 +376,14 @@ pub(crate) fn all(app: &mut Application, directory: &str, pending: &Pending) -> 
             continue;
         }
         let path = format!("{}.volume.yaml", stem(&it.namespace, &it.name, default));
-        let spec = map! {"size" => text::size(it.size.unwrap_or(DEFAULT_VOLUME))};
+        let local = databases
+            .iter()
+            .filter(|user| user.0.namespace == it.namespace);
+        let backup = local
+            .filter_map(|user| user.1.as_ref())
+            .find_map(|database| database.for_volume("sharedVolume", &it.name));
+        let size = text::size(it.size.unwrap_or(DEFAULT_VOLUME));
+        let spec = map! {"size" => size, "backup" => backup};
         // An identical file would let a second project mount the first one's data.
         let header = it
             .project

@@ -4,6 +4,7 @@
 
 mod compose;
 mod compose_config;
+mod databases;
 mod kubernetes;
 
 use std::fmt::Write as _;
