@@ -4,7 +4,9 @@ use std::fmt;
 use std::path::PathBuf;
 use std::sync::Arc;
 
+use kelson_model::id::Index;
 use kelson_model::object::Namespace;
+use kelson_model::time::WallTime;
 use serde::{Deserialize, Serialize};
 
 use crate::error::{Error, ErrorKind};
@@ -25,8 +27,14 @@ pub struct Access {
     pub location: String,
     /// Whether this is the control plane's repository, and not the namespace's.
     pub is_control_plane: bool,
-    /// Whether the repository has had a backup. A missing directory is then a missing mount.
+    /// Whether the repository has had a backup, and so must exist.
     pub is_used: bool,
+    /// What else the cluster knows of the repository.
+    #[serde(default)]
+    pub expected: Expected,
+    /// The leader's time. New snapshots are dated by it, so that no node's clock reorders them.
+    #[serde(default)]
+    pub time: Option<WallTime>,
     /// The S3 region.
     pub region: Option<String>,
     /// PEM certificates that verify the server.
@@ -37,9 +45,30 @@ pub struct Access {
     pub access_key: String,
     /// The S3 secret key.
     pub secret_key: String,
+    /// The S3 session token of temporary credentials.
+    #[serde(default)]
+    pub session_token: Option<String>,
     /// The user who accesses the store; absent for this process's. Only the node itself sets it.
     #[serde(skip)]
     pub user: Option<Arc<dyn User>>,
+}
+
+/// What tells a lost, replaced or mistyped repository from a new one.
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub struct Expected {
+    /// The ID that the repository must have.
+    pub id: Option<String>,
+    /// The other location at which the cluster that this one was restored from had it.
+    pub former_location: Option<String>,
+    /// The locations of the cluster's stores. A repository there is no sign of a mistake.
+    pub declared: Vec<String>,
+    /// Whether a user has accepted that the repository is new.
+    pub is_accepted: bool,
+    /// The log index of the last acceptance.
+    pub acceptance: Index,
+    /// The arguments with which `kelson backup accept` names the repository.
+    pub owner: String,
 }
 
 impl fmt::Debug for Access {
@@ -57,6 +86,9 @@ impl Access {
             location,
             is_control_plane: false,
             is_used: false,
+            expected: Expected::default(),
+            time: None,
+            session_token: None,
             region: None,
             ca: None,
             password,
@@ -66,13 +98,18 @@ impl Access {
         }
     }
 
-    /// The value of restic's `--repo`. No namespace has an underscore, so the folders are distinct,
-    /// and none lies inside another repository.
-    pub fn repository(&self) -> String {
-        let folder = match self.is_control_plane {
+    /// The repository's folder below the location. No namespace has an underscore, so the folders
+    /// are distinct, and none lies inside another repository.
+    pub(crate) fn folder(&self) -> String {
+        match self.is_control_plane {
             true => "_control-plane".to_owned(),
             false => self.namespace.as_str().replace('/', "_"),
-        };
+        }
+    }
+
+    /// The repository's address, as in restic's `--repo`.
+    pub fn repository(&self) -> String {
+        let folder = self.folder();
         match self.location.strip_prefix("file://") {
             Some(path) => format!("{path}/{folder}"),
             None => format!("s3:{}/{folder}", self.location),
@@ -128,9 +165,11 @@ impl Access {
         if self.directory().is_none() {
             all.push(("AWS_ACCESS_KEY_ID", "access key", &self.access_key));
             all.push(("AWS_SECRET_ACCESS_KEY", "secret key", &self.secret_key));
+            let token = self.session_token.as_ref();
+            all.extend(token.map(|it| ("AWS_SESSION_TOKEN", "session token", it)));
         }
         let checked = all.into_iter().map(|(variable, name, value)| {
-            let value = value.trim_start_matches('\u{feff}').trim();
+            let value = trimmed(value);
             match value.is_empty() || value.contains('\0') {
                 true => Err(Error::new(
                     ErrorKind::Failed,
@@ -141,4 +180,9 @@ impl Access {
         });
         checked.collect()
     }
+}
+
+/// A secret without what an editor adds around it.
+pub(crate) fn trimmed(secret: &str) -> &str {
+    secret.trim_start_matches('\u{feff}').trim()
 }

@@ -7,6 +7,7 @@ use serde::{Deserialize, Serialize};
 
 /// Leaves space for the fix within a status message.
 const MAX_DETAIL: usize = 400;
+const DAMAGED: &str = "the repository is damaged";
 
 /// What went wrong.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -30,6 +31,8 @@ pub enum ErrorKind {
     NoBucket,
     /// The repository does not exist.
     NoRepository,
+    /// The store has another repository than expected, or none. The message has the fix.
+    Unexpected,
     /// restic is missing or too old.
     NotInstalled,
     /// Anything else.
@@ -90,6 +93,9 @@ const PHRASES: [(ErrorKind, &[&str]); 8] = [
             "not found in",
             "does not match",
             "is too short",
+            "could not be loaded",
+            "decrypting blob",
+            "unknown blob",
         ],
     ),
     (
@@ -123,6 +129,11 @@ impl Error {
     /// An error without a class, whose message stands alone.
     pub fn failed(message: impl ToString) -> Self {
         Self::new(ErrorKind::Failed, message)
+    }
+
+    /// Whether a displayed error is of the class [`ErrorKind::Damaged`], which no retry mends.
+    pub fn tells_of_damage(text: &str) -> bool {
+        text.starts_with(DAMAGED)
     }
 
     /// Classifies the messages of a process.
@@ -160,7 +171,7 @@ impl fmt::Display for Error {
                 "check its address or mount on the node",
             ),
             ErrorKind::Damaged => (
-                "the repository is damaged",
+                DAMAGED,
                 "other backups may be intact, and `restic check --read-data` tells how to repair it",
             ),
             ErrorKind::Locked => (
@@ -176,7 +187,7 @@ impl fmt::Display for Error {
                 "restic 0.14 or later is required",
                 "install it on the node, for example with `apt install restic`",
             ),
-            ErrorKind::Failed => return f.write_str(&self.message),
+            ErrorKind::Unexpected | ErrorKind::Failed => return f.write_str(&self.message),
         };
         write!(f, "{what} ({}); {fix}", self.message)
     }

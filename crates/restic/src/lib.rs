@@ -2,28 +2,38 @@
 //!
 //! *Guarantees*: restic gets a cleared environment and explicit credentials, so it never asks a
 //! cloud metadata service. Every failure is classified, and retries are bounded. Dropping a future
-//! stops its process. A failed or truncated stream leaves no snapshot.
+//! stops its process. A failed or truncated stream leaves no snapshot. A repository is created
+//! only where nothing suggests a lost one or a wrong URL.
 //!
 //! *Assumes*: one writer for each repository at a time, which the leader arranges. Readers take no
 //! lock, so they also work on a full or read-only store.
 
 mod access;
+mod bucket;
 mod dump;
 mod error;
 mod fstab;
+mod identity;
 mod job;
+mod maintenance;
 mod output;
 mod process;
+mod program;
 mod repository;
+mod restore;
+mod save;
+mod store;
 mod tags;
 mod user;
+mod verify;
 
-pub use access::{Access, CONTROL_PLANE_FILE};
+pub use access::{Access, CONTROL_PLANE_FILE, Expected};
 pub use error::{Error, ErrorKind};
 pub use job::{Job, Operation, Report, VolumeBackup};
 pub use kelson_model::backup_status::BackupProgress as Progress;
+pub use maintenance::SCRUB_PARTS;
 pub use output::Summary;
 pub use process::Launcher;
-pub use repository::{Repository, SCRUB_PARTS};
+pub use repository::Repository;
 pub use tags::Series;
 pub use user::User;

@@ -5,6 +5,8 @@ use kelson_model::backup_status::BackupProgress;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
+use crate::error::{Error, ErrorKind};
+
 /// A new snapshot.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Summary {
@@ -14,6 +16,9 @@ pub struct Summary {
     pub size: u64,
     /// The bytes that were new to the repository.
     pub added: u64,
+    /// The ID of the repository, once the snapshot is verified. Older agents leave it empty.
+    #[serde(default)]
+    pub repository: String,
 }
 
 impl Summary {
@@ -126,4 +131,35 @@ pub(crate) fn is_absent(error: &str) -> bool {
 /// Whether a restored file's owner does not exist in this user namespace.
 pub(crate) fn is_unmapped_owner(error: &str) -> bool {
     error.contains("lchown ") && error.ends_with("invalid argument")
+}
+
+/// Whether a restore could not set or remove a label of SELinux, IMA or the like.
+pub(crate) fn is_security_label(error: &str) -> bool {
+    let operation = error.rsplit_once(": ").map_or(error, |it| it.0);
+    let name = operation.rsplit(' ').next().unwrap_or_default();
+    operation.contains("xattr.L") && name.starts_with("security.") && name != "security.capability"
+}
+
+/// Whether `check` reports a pack that is missing, or has another size than the index says.
+pub(crate) fn is_bad_pack(warning: &str) -> bool {
+    warning.starts_with("pack ")
+}
+
+/// Whether the store has refused to delete a file.
+pub(crate) fn is_failed_deletion(warning: &str) -> bool {
+    warning.starts_with("unable to remove ") && warning.ends_with(" from the repository")
+}
+
+/// A snapshot that restic has skipped without failing. One that cannot be fetched comes before a
+/// damaged one, since it may be of use later.
+pub(crate) fn unreadable_snapshot(warnings: &[String]) -> Option<Error> {
+    let skipped = warnings.iter().filter(|it| {
+        (it.starts_with("Ignoring ") || it.contains("could not load snapshot")) && !is_absent(it)
+    });
+    let errors = skipped.map(|it| Error::classify(std::slice::from_ref(it)));
+    let mut error = errors.min_by_key(|it| it.kind == ErrorKind::Damaged)?;
+    if error.kind == ErrorKind::Damaged {
+        error.message += "; move that file out of the folder `snapshots`";
+    }
+    Some(error)
 }

@@ -14,7 +14,7 @@ use tokio::sync::watch;
 use tokio::time::{Instant, interval, timeout};
 
 use crate::error::{Error, ErrorKind};
-use crate::output::{Complaint, Summary, is_absent};
+use crate::output::{Complaint, Summary, is_absent, is_failed_deletion};
 
 /// How long one request may fail. restic itself would retry it for 15 minutes.
 const RETRY_LIMIT: Duration = Duration::from_secs(30);
@@ -64,6 +64,10 @@ pub(crate) struct Watch<'a> {
     pub(crate) counts_writes: bool,
     /// The errors of single files that are harmless. With it, any other ends the process.
     pub(crate) tolerates: Option<fn(&str) -> bool>,
+    /// A line of output after which the process is stopped, and counts as successful.
+    pub(crate) until: Option<&'static str>,
+    /// Absent: [`STALL_LIMIT`].
+    pub(crate) stall_limit: Option<Duration>,
 }
 
 /// A running restic. Dropping it stops the process.
@@ -125,11 +129,16 @@ impl Process {
         let (mut has_stdout, mut has_stderr) = (true, true);
         let (mut active, mut read) = (Instant::now(), 0);
         let mut stopped: Option<(Error, Instant)> = None;
+        let (stall_limit, mut is_done) = (watch.stall_limit.unwrap_or(STALL_LIMIT), false);
         while has_stdout || has_stderr {
             let mut fatal = None;
             tokio::select! {
                 line = stdout.next_segment(), if has_stdout => match (line?, watch.progress) {
                     (None, _) => has_stdout = false,
+                    (Some(line), None) if watch.until.is_some_and(|it| it.as_bytes() == line) => {
+                        is_done = stopped.is_none();
+                        fatal = Some(ended());
+                    }
                     (Some(line), None) => self.output.extend(line),
                     (Some(line), Some(progress)) => {
                         let now = self.summary.read(String::from_utf8_lossy(&line).trim());
@@ -153,7 +162,7 @@ impl Process {
                     if self.has_input || now.is_none_or(|now| now > read + IDLE_BYTES) {
                         (active, read) = (Instant::now(), now.unwrap_or(0));
                     }
-                    fatal = (active.elapsed() > STALL_LIMIT).then(stalled);
+                    fatal = (active.elapsed() > stall_limit).then(|| stalled_for(stall_limit));
                 }
             }
             // The rest of the output tells whether a snapshot was saved all the same.
@@ -162,6 +171,10 @@ impl Process {
                 interrupt(child);
                 stopped = Some((error, Instant::now()));
             }
+        }
+        if is_done {
+            self.warnings = log.messages;
+            return Ok(());
         }
         if let Some((error, _)) = stopped {
             return Err(error);
@@ -195,10 +208,11 @@ impl Drop for Process {
 }
 
 pub(crate) fn stalled() -> Error {
-    Error::new(
-        ErrorKind::Unreachable,
-        format!("no progress for {STALL_LIMIT:?}"),
-    )
+    stalled_for(STALL_LIMIT)
+}
+
+fn stalled_for(limit: Duration) -> Error {
+    Error::new(ErrorKind::Unreachable, format!("no progress for {limit:?}"))
 }
 
 fn interrupt(child: &Child) {
@@ -237,7 +251,10 @@ impl ErrorLog {
                 return Some(Error::classify(&[error]));
             }
             (Complaint::File(message) | Complaint::Other(message), _) => {
-                self.messages.truncate(MAX_MESSAGES);
+                // The first failed deletion stays, since the exit status may not tell of it.
+                let deletion = self.messages.iter().position(|it| is_failed_deletion(it));
+                self.messages
+                    .truncate(MAX_MESSAGES.max(deletion.map_or(0, |it| it + 1)));
                 self.messages.push(message);
             }
             (Complaint::Retry { request, error }, _) => {

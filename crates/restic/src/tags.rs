@@ -46,6 +46,13 @@ impl Series {
         )
     }
 
+    /// Whether a backup has the tags of [`Self::selector`].
+    pub(crate) fn contains(&self, backup: &Backup) -> bool {
+        (&backup.cluster, &backup.object) == (&self.cluster, &self.object)
+            && (&backup.volume, &backup.role) == (&self.volume, &self.role)
+            && (self.role.is_some() || backup.slot == self.slot)
+    }
+
     /// The tags of a new snapshot.
     pub(crate) fn tags(&self, method: BackupMethod) -> String {
         let slot = self.role.as_ref().map(|_| format!(",slot={}", self.slot));

@@ -184,11 +184,6 @@ async fn a_wrong_key_a_missing_mount_and_damage_are_told_apart_and_add_no_backup
     let pack = packs.max_by_key(|it| it.metadata().unwrap().len()).unwrap();
     let mut bytes = fs::read(&pack).unwrap();
     fs::remove_file(&pack).unwrap();
-    // restic would deduplicate against the lost data, and report success.
-    assert_fails(site.back_up(&content).await, ErrorKind::Damaged);
-    assert_eq!(entries(&repository.join("snapshots")).len(), 1);
-    assert_fails(site.restore(&backup).await, ErrorKind::Damaged);
-
     *bytes.get_mut(100).unwrap() ^= 1;
     fs::write(&pack, bytes).unwrap();
     assert_fails(site.restore(&backup).await, ErrorKind::Damaged);
@@ -204,6 +199,12 @@ async fn a_wrong_key_a_missing_mount_and_damage_are_told_apart_and_add_no_backup
         site.execute(Operation::Scrub(part)).await,
         ErrorKind::Damaged,
     );
+
+    fs::remove_file(&pack).unwrap();
+    // restic would deduplicate against the lost data, and report success.
+    assert_fails(site.back_up(&content).await, ErrorKind::Damaged);
+    assert_eq!(entries(&repository.join("snapshots")).len(), 1);
+    assert_fails(site.restore(&backup).await, ErrorKind::Damaged);
 
     // On a new node, an unreadable backup must not look like none.
     let snapshot = repository.join("snapshots").join(&backup.id);
