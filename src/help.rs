@@ -138,7 +138,7 @@ const GROUPS: &[(&str, &[&str])] = &[
             "frameworks",
             "frameworks logs service",
             "frameworks new queue --lang rust",
-            "snapshot save backup.kelson",
+            "snapshot save backup.kelson --passphrase-file passphrase",
             "snapshot inspect backup.kelson",
             "cluster key upgrade.key",
             "cluster upload ./kelson",

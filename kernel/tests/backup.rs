@@ -48,7 +48,7 @@ async fn a_new_cluster_begins_with_what_was_saved_and_takes_nobody_for_its_own()
     assert_eq!(report.hash, before.hash().to_string());
     assert_eq!((report.head.index, report.blobs), (before.index, 1));
 
-    let begun = restore_cluster(&file, &new, "", kernel.wall(), false).unwrap();
+    let begun = restore_cluster(&file, &new, "", kernel.wall()).unwrap();
     let other = start(&new).await;
     let after = other.state();
     assert_eq!(after.cluster, begun.cluster.to_string());
@@ -97,7 +97,7 @@ async fn one_survivor_that_does_not_run_is_enough() {
     let saved = save_directory(&old, WallTime(1), File::create(&file).unwrap()).unwrap();
     let report = inspect_backup(&file).unwrap();
     assert_eq!((report.hash, &report.head), (hash, &saved.head));
-    let early = restore_cluster(&file, &folder.path().join("new"), "", WallTime(0), false);
+    let early = restore_cluster(&file, &folder.path().join("new"), "", WallTime(0));
     assert!(matches!(early, Err(BackupError::Clock { .. })));
 }
 
@@ -112,7 +112,7 @@ async fn ids_go_on_behind_all_that_others_can_have_given_while_the_survivor_was_
     kernel.member().shutdown().await;
     drop(kernel);
     save_directory(&old, later, File::create(&file).unwrap()).unwrap();
-    let begun = restore_cluster(&file, &folder.path().join("new"), "", later, false).unwrap();
+    let begun = restore_cluster(&file, &folder.path().join("new"), "", later).unwrap();
     assert!(begun.skipped > WEEK * 10_000, "{begun:?}");
 }
 

@@ -283,7 +283,7 @@ fn a_job_that_had_finished_does_not_run_beside_its_rerun_on_an_unknown_agent() {
     commit("second");
     let rerun = only(&old, "Job/once");
 
-    members.restore_with(&saved, &["--strict"]).unwrap();
+    members.restore(&saved).unwrap();
     let new = members.cli();
     members.kill_agent(known).unwrap();
     members.take_over(known).unwrap();

@@ -160,6 +160,7 @@ fn entries_survive_a_new_leader_a_dropped_key_and_a_restore() -> Result<()> {
         keys["items"][0]["key"].as_str().unwrap(),
     ])?;
     assert!(outcome(&cli, "snapshot save keyless")?.contains("git/acme"));
+    assert!(outcome(&cli, "snapshot save keyless --without-keys")?.contains("git/acme"));
     let phrase = kelson_trust::Secret::random::<32>()?;
     fs::write(cli.folder().join("phrase"), phrase.expose())?;
     ok(&cli, "snapshot save full --passphrase-file phrase")?;

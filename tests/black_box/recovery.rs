@@ -252,9 +252,15 @@ fn a_snapshot_with_keys_alone_restores_secrets() {
     repo.commit("web").unwrap();
     only(&cli, "Service/web");
 
+    expect(&cli, "snapshot save bare", 5, "or --without-keys");
+    assert!(
+        ["bare", "bare.part"]
+            .iter()
+            .all(|it| !cli.folder().join(it).exists())
+    );
     expect(
         &cli,
-        "snapshot save bare",
+        "snapshot save bare --without-keys",
         0,
         "cannot restore secrets (shop/db)",
     );
@@ -280,8 +286,8 @@ fn a_snapshot_with_keys_alone_restores_secrets() {
         members.addresses()
     );
     expect(&cli, &restore, 2, "--identity");
-    let lenient = restore.replace("full --data-dir a", "bare --data-dir lenient");
-    expect(&cli, &lenient, 0, "warning: without --strict");
+    let keyless = restore.replace("full --data-dir a", "bare --strict --data-dir keyless");
+    expect(&cli, &keyless, 0, "cannot restore secrets (shop/db)");
     expect(
         &cli,
         "snapshot save ./value --passphrase-file value",

@@ -285,7 +285,7 @@ fn a_value_reaches_its_task_through_every_change_of_keys_and_members_and_nothing
     assert!(!told.contains(CANARY) && !told.contains(SENT));
     let all = shop.members.data_dir(0).unwrap().parent().unwrap();
     let saved = all.join("saved");
-    shop.ok(&format!("snapshot save {}", saved.display()));
+    shop.ok(&format!("snapshot save {} --without-keys", saved.display()));
     assert_eq!(holding(&saved, "AGE-SECRET-KEY"), "");
     assert_eq!(
         holding(shop.members.agent_dir(0).unwrap(), "AGE-SECRET-KEY"),

@@ -87,7 +87,12 @@ fn the_members_and_an_agent_are_upgraded_one_by_one_and_nothing_is_lost_or_new_t
     let task = running(&cli, 1).remove(0);
     let load = Load::start(cli.clone());
     let saved = repo.path().join("saved");
-    let save = ["snapshot", "save", saved.to_str().unwrap()];
+    let save = [
+        "snapshot",
+        "save",
+        saved.to_str().unwrap(),
+        "--without-keys",
+    ];
 
     members.install(&new);
     for upgraded in 0..2 {

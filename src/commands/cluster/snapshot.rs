@@ -21,7 +21,8 @@ use kelson_node_lifecycle::renewal::now as wall;
 use kelson_trust::{BackupCa, PinnedSigner};
 
 use super::snapshot_keys::{
-    DecryptFlags, EncryptFlags, SealFlag, fetch_keys, warn_of_lost_secrets,
+    DecryptFlags, EncryptFlags, SealFlag, default_password, encrypt_for, fetch_keys,
+    warn_of_lost_secrets,
 };
 use super::snapshot_store::StoreFlags;
 use crate::context::Context;
@@ -80,7 +81,7 @@ struct Restore {
     #[command(flatten)]
     store: StoreFlags,
     /// Declare every old node and volume lost, and print a join token for new agents
-    #[arg(long, conflicts_with_all = ["strict", "same_cluster"])]
+    #[arg(long, conflicts_with_all = ["_strict", "same_cluster"])]
     all_lost: bool,
     /// Data directory of the first member, created if missing
     #[arg(long, value_name = "FOLDER")]
@@ -90,13 +91,12 @@ struct Restore {
     /// Public key that must sign upgrade binaries [default: the one in the snapshot's keys]
     #[arg(long, value_name = "SIGNER")]
     signer: Option<PinnedSigner>,
-    /// Hold all runs and new singletons until `kelson snapshot finish`, in case they run on an
-    /// agent that joined after the backup
-    #[arg(long)]
-    strict: bool,
+    /// The default: hold all runs and new singletons until `kelson snapshot finish`
+    #[arg(long = "strict")]
+    _strict: bool,
     #[command(flatten)]
     decrypt: DecryptFlags,
-    /// Keep the cluster's ID and CA, so that agents and credentials keep working; implies --strict
+    /// Keep the cluster's ID and CA, so that agents and credentials keep working
     #[arg(long, requires = "decrypt")]
     same_cluster: bool,
     /// Ignore the snapshot's keys
@@ -122,12 +122,20 @@ pub(crate) async fn run(arguments: &Snapshot, context: &Context) -> Result<Exit>
                     None => save(&part, context).await?,
                 };
                 // Read after the state, so that no secret in it has a newer key.
-                if let Some(recipients) = &recipients {
-                    let keys = match data_dir {
-                        Some(data_dir) => seal.read_keys(data_dir)?,
-                        None => fetch_keys(context).await?,
-                    };
-                    append_keys(&part, &keys.encrypt(recipients)?)
+                let read_keys = async || match data_dir {
+                    Some(data_dir) => seal.read_keys(data_dir),
+                    None => fetch_keys(context).await,
+                };
+                let keys = match &recipients {
+                    Some(recipients) => Some(read_keys().await?.encrypt(recipients)?),
+                    None if encrypt.without_keys => None,
+                    None => match default_password(&part)? {
+                        Some(password) => Some(encrypt_for(&read_keys().await?, &password)?),
+                        None => None,
+                    },
+                };
+                if let Some(keys) = keys {
+                    append_keys(&part, &keys)
                         .with_context(|| format!("cannot write {}", part.display()))?;
                 }
                 anyhow::Ok(saved)
@@ -140,11 +148,9 @@ pub(crate) async fn run(arguments: &Snapshot, context: &Context) -> Result<Exit>
             let saved = saved?;
             kelson_atomic_file::rename(&part, file)
                 .with_context(|| format!("cannot write {}", file.display()))?;
-            match secrets_of_backup(file) {
-                Ok(found) => warn_of_lost_secrets(&found, INCLUDE_KEYS),
-                Err(_) if recipients.is_some() => {}
-                // The cluster is newer than this binary.
-                Err(_) => eprint_line(&format!("warning: secrets need the keys; {INCLUDE_KEYS}")),
+            // This fails only if the cluster is newer than this binary.
+            if let Ok(found) = secrets_of_backup(file) {
+                warn_of_lost_secrets(&found, INCLUDE_KEYS);
             }
             for digest in &saved.missing {
                 eprint_line(&format!("cannot fetch {digest}; the snapshot omits it"));
@@ -186,9 +192,9 @@ pub(crate) async fn run(arguments: &Snapshot, context: &Context) -> Result<Exit>
         }
         SnapshotAction::Restore(arguments) => {
             let restored = restore(arguments).await?;
-            if arguments.strict && restored.before.cluster_version < 3 {
+            if restored.before.cluster_version < 3 {
                 eprint_line(
-                    "warning: --strict has no effect on a snapshot below cluster version 3; \
+                    "warning: a snapshot below cluster version 3 holds no tasks; \
                      rejoin the agents that were added after the backup first",
                 );
             }
@@ -196,13 +202,6 @@ pub(crate) async fn run(arguments: &Snapshot, context: &Context) -> Result<Exit>
                 eprint_line(
                     "warning: starting this member supersedes all others, and undoes locks and \
                      revocations made after the snapshot; to back out, delete its data directory",
-                );
-            }
-            if !arguments.strict && !arguments.same_cluster && !arguments.all_lost {
-                eprint_line(
-                    "warning: without --strict, a Job or a new singleton can start while it also \
-                     runs on an agent that joined after the backup; to prevent that, restore again \
-                     with --strict into an empty directory",
                 );
             }
             eprint_line(match arguments.all_lost {
@@ -359,14 +358,8 @@ async fn restore(arguments: &Restore) -> Result<BackupRestored> {
         bootstrap.finish_recovery(begun.head.member, BackupCa { signer, ..ca })?;
         begun
     } else {
-        let begun = restore_cluster(
-            file,
-            data_dir,
-            bootstrap.address(),
-            wall(),
-            arguments.strict,
-        )
-        .map_err(to_failure)?;
+        let begun =
+            restore_cluster(file, data_dir, bootstrap.address(), wall()).map_err(to_failure)?;
         join_token = bootstrap
             .finish(signer, seal_file, arguments.all_lost)
             .await?;

@@ -3,15 +3,17 @@
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
-use anyhow::Result;
+use anyhow::{Context as _, Result};
 use clap::Args;
 use kelson_api_client::user;
-use kelson_kernel::backup::BackupSecrets;
+use kelson_kernel::backup::{BackupPassword, BackupSecrets, secrets_of_backup};
 use kelson_model::backup::{BackupKeysAnswer, BackupKeysRequest};
 use kelson_model::code::Code;
 use kelson_model::principal::Principal;
 use kelson_model::secret::SecretName;
-use kelson_trust::{AgeKey, BackupIdentity, BackupKeys, BackupRecipients, KeyringFile};
+use kelson_trust::{
+    AgeKey, BackupIdentity, BackupKeys, BackupRecipients, KeyringFile, in_memory, path_of_open,
+};
 
 use crate::context::Context;
 use crate::exit::{Exit, Failure};
@@ -25,12 +27,16 @@ const MAX_NAMED: usize = 3;
 /// How `save` encrypts the keys.
 #[derive(Debug, Args)]
 pub(super) struct EncryptFlags {
-    /// Include the secret keys and the CA key, encrypted with the passphrase in this file
+    /// Encrypt the secret keys and the CA key with the passphrase in this file [default: the
+    /// password of the Cluster's `backup`]
     #[arg(long, value_name = "FILE", conflicts_with = "recipient")]
     passphrase_file: Option<PathBuf>,
-    /// Include the keys, encrypted for this age public key (repeatable)
+    /// Encrypt the keys for this age public key (repeatable)
     #[arg(long, value_name = "KEY")]
     recipient: Vec<String>,
+    /// Omit the keys, so that the snapshot restores no secret
+    #[arg(long, conflicts_with_all = ["passphrase_file", "recipient"])]
+    pub(super) without_keys: bool,
 }
 
 impl EncryptFlags {
@@ -50,7 +56,7 @@ impl EncryptFlags {
         Ok(())
     }
 
-    /// The recipients, if keys are to be included.
+    /// The recipients, if a flag names any.
     pub(super) fn recipients(&self) -> Result<Option<BackupRecipients>> {
         Ok(match &self.passphrase_file {
             Some(file) => Some(BackupRecipients::from_passphrase_file(file)?),
@@ -138,15 +144,53 @@ pub(super) async fn fetch_keys(context: &Context) -> Result<BackupKeys> {
     Ok(BackupKeys::decrypt(answer.file.as_bytes(), &key.into())?)
 }
 
+/// The secret that encrypts the keys of a snapshot when no flag does; `None` if it needs no keys.
+///
+/// # Errors
+/// It needs them, and the cluster has no such secret.
+pub(super) fn default_password(snapshot: &Path) -> Result<Option<BackupPassword>> {
+    let why = match secrets_of_backup(snapshot) {
+        Ok(found) => match lost_secrets(&found) {
+            Some(lost) if found.password.is_none() => {
+                format!("without keys, a snapshot cannot restore secrets ({lost})")
+            }
+            _ => return Ok(found.password),
+        },
+        Err(error) => format!("cannot tell whether the snapshot needs the secret keys: {error}"),
+    };
+    let hint = "pass --passphrase-file or --recipient to encrypt them, or --without-keys";
+    Err(Failure::new(Exit::Refused, why).with_hint(hint).into())
+}
+
+/// Encrypts the keys with the value of a secret, which they decrypt.
+pub(super) fn encrypt_for(keys: &BackupKeys, password: &BackupPassword) -> Result<String> {
+    let name = sanitize(&password.name.to_string());
+    let encrypted = || {
+        let value = keys.keyring.open(&password.name, &password.file)?;
+        let file = in_memory(value.expose())?;
+        let recipients = BackupRecipients::from_passphrase_file(path_of_open(&file).as_ref())?;
+        anyhow::Ok(keys.encrypt(&recipients)?)
+    };
+    let encrypted = encrypted().with_context(|| {
+        format!("cannot encrypt the keys with the secret {name}; pass --passphrase-file")
+    })?;
+    eprint_line(&format!(
+        "the passphrase of the keys is the value of the secret {name}"
+    ));
+    Ok(encrypted)
+}
+
+/// Names what a snapshot cannot restore for lack of keys.
+fn lost_secrets(found: &BackupSecrets) -> Option<String> {
+    let mut lost = names(&found.encrypted);
+    lost.extend(found.has_acme.then(|| "ACME keys".to_owned()));
+    lost.extend(found.config.iter().cloned());
+    (found.keys.is_none() && !lost.is_empty()).then(|| lost.join(", "))
+}
+
 /// Warns of the secrets that a snapshot cannot restore. `remedy` is for missing keys.
 pub(super) fn warn_of_lost_secrets(found: &BackupSecrets, remedy: &str) {
-    if found.keys.is_none()
-        && (found.has_acme || !found.config.is_empty() || !found.encrypted.is_empty())
-    {
-        let mut lost = names(&found.encrypted);
-        lost.extend(found.has_acme.then(|| "ACME keys".to_owned()));
-        lost.extend(found.config.iter().cloned());
-        let lost = lost.join(", ");
+    if let Some(lost) = lost_secrets(found) {
         eprint_line(&format!(
             "warning: without keys, this snapshot cannot restore secrets ({lost}); {remedy}"
         ));

@@ -129,7 +129,7 @@ def settle(box: Sandbox) -> None:
 
 def back_up(box: Sandbox) -> None:
     """Saves a backup and restores it, which gives a directory with a snapshot and a log after it."""
-    box.ok("snapshot save ../backup.kelson")
+    box.ok("snapshot save ../backup.kelson --without-keys")
     box.stop("kernel")
     box.ok(
         f"snapshot restore ../backup.kelson --data-dir ../restored --name b --listen {box.env['KELSON_ADDR']}"

@@ -54,7 +54,7 @@ def encoding(box: Sandbox) -> Any:
     for name in ("kernel", "restored", "unstarted"):
         found[name] = mask(box.json(f"doctor --data-dir ../{name}"))
     # Only a bare snapshot can be compared by its bytes: replaying a log words the events again.
-    box.ok("snapshot save ../saved --data-dir ../unstarted")
+    box.ok("snapshot save ../saved --data-dir ../unstarted --without-keys")
     return found | {"encoded again": state_digest(box.root / "saved")}
 
 

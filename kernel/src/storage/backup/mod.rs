@@ -16,4 +16,4 @@ pub use read::{BackupError, inspect_backup, verify_backup};
 pub use recover::RecoveryPoint;
 pub use restore::{RestoredCluster, restore_cluster};
 pub use save::save_directory;
-pub use secrets::{BackupSecrets, secrets_of_backup};
+pub use secrets::{BackupPassword, BackupSecrets, secrets_of_backup};

@@ -34,7 +34,8 @@ pub struct RestoredCluster {
 /// normally.
 ///
 /// The old cluster may have kept running after the backup, so its agents may have tasks with higher
-/// IDs. Indexes and IDs therefore resume above any that it could have allocated.
+/// IDs. Indexes and IDs therefore resume above any that it could have allocated. Runs and new
+/// singletons wait for `kelson snapshot finish`, as they may run on agents that the backup lacks.
 ///
 /// # Errors
 /// The backup is unusable, or the directory cannot be written.
@@ -43,7 +44,6 @@ pub fn restore_cluster(
     data_dir: &Path,
     address: &str,
     now: WallTime,
-    is_strict: bool,
 ) -> Result<RestoredCluster, BackupError> {
     let RecoveryPoint {
         state,
@@ -53,9 +53,7 @@ pub fn restore_cluster(
     let skipped = ids_to_skip(&head, now)?;
     let cluster = ClusterId::random().map_err(|source| BackupError::io(data_dir, source))?;
     let mut state = state.restored_as(&cluster.to_string(), skipped, &missing);
-    if is_strict {
-        state.hold_until_finished();
-    }
+    state.hold_until_finished();
     let index = state.index.0;
     bootstrap_from_snapshot(
         &data_dir.join("raft"),

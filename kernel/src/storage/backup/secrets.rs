@@ -1,8 +1,9 @@
 //! Finds out which secrets a backup depends on, and whether it has their keys.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
+use kelson_model::cluster::CLUSTER;
 use kelson_model::id::Digest;
 use kelson_model::secret::{SecretName, SecretStorage};
 
@@ -21,6 +22,17 @@ pub struct BackupSecrets {
     pub has_acme: bool,
     /// The entries of the cluster configuration that need them.
     pub config: Vec<String>,
+    /// The password of the Cluster's `backup`, unless it is external.
+    pub password: Option<BackupPassword>,
+}
+
+/// The secret with the password of the control plane's backups.
+#[derive(Debug)]
+pub struct BackupPassword {
+    /// Its name.
+    pub name: SecretName,
+    /// Its encrypted file.
+    pub file: Vec<u8>,
 }
 
 /// Reads a whole backup for its secrets.
@@ -28,15 +40,32 @@ pub struct BackupSecrets {
 /// # Errors
 /// The backup is corrupt, truncated or from a newer version.
 pub fn secrets_of_backup(path: &Path) -> Result<BackupSecrets, BackupError> {
-    let mut markers = BTreeSet::new();
+    let (mut markers, mut files) = (BTreeSet::new(), BTreeMap::new());
     let Backup { state, keys, .. } = read(path, |blob| {
-        if kelson_trust::storage_of(blob) == Ok(SecretStorage::OnMembers) {
+        let storage = kelson_trust::storage_of(blob);
+        if storage == Ok(SecretStorage::OnMembers) {
             markers.insert(Digest::of(blob));
+        } else if storage.is_ok() {
+            files.insert(Digest::of(blob), blob.to_vec());
         }
         Ok(())
     })?;
+    let mut clusters = state
+        .backup_repositories()
+        .filter(|it| it.0.kind == CLUSTER);
+    let password = clusters.find_map(|(key, _)| {
+        let secret = state.backup_spec(key, "")?.password?;
+        Some(BackupPassword {
+            file: files.remove(&secret.digest?)?,
+            name: SecretName {
+                namespace: key.namespace.clone(),
+                name: secret.secret_ref,
+            },
+        })
+    });
     let mut found = BackupSecrets {
         keys,
+        password,
         has_acme: !state.acme.is_empty(),
         config: state
             .config
