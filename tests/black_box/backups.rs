@@ -185,6 +185,8 @@ fn the_task_user_accesses_the_store_and_a_restore_keeps_all_owners() -> Result<(
     shell(outside, "mkdir -m 775 of-root")?;
     commit_store(&site.repo, &outside.join("of-root"), "store-key")?;
     dev.ok(&["wait", "db", "--revision", "HEAD"])?;
+    // It lies beside the former repository.
+    dev.ok(&["backup", "accept", "offsite"])?;
     let refused = dev.run(&["backup", "create", "db", "--wait"])?;
     assert!(refused.stderr.contains("denies access"), "{refused}");
     assert_eq!(shell(outside, "ls of-root")?, "");

@@ -1,7 +1,8 @@
 //! Backs up the volumes of one slot as a run.
 //!
 //! *Flow*: each distinct `before`, the copy or dump of each volume, each distinct `after`,
-//! verification. *Guarantees*: if any step fails, all snapshots of the run are removed again.
+//! verification. *Guarantees*: if a step fails, all snapshots of the run are removed again, unless
+//! only the verification cannot finish.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -77,8 +78,11 @@ pub(super) async fn back_up(
         return Err(run.discard(&saved, error).await);
     }
     for summary in &saved {
-        // A failed verification discards its own snapshot.
+        // Verification discards its own snapshot if that is damaged, and otherwise keeps it.
         if let Err(error) = run.repository.verify(summary.clone()).await {
+            if error.kind != ErrorKind::Damaged {
+                return Err(error);
+            }
             let others = Vec::from_iter(saved.iter().filter(|it| it.id != summary.id).cloned());
             return Err(run.discard(&others, error).await);
         }

@@ -16,7 +16,7 @@ pub struct Summary {
     pub size: u64,
     /// The bytes that were new to the repository.
     pub added: u64,
-    /// The ID of the repository, once the snapshot is verified. Older agents leave it empty.
+    /// The ID of the repository. Older agents leave it empty.
     #[serde(default)]
     pub repository: String,
 }

@@ -148,7 +148,13 @@ impl Repository {
         drop(process);
         let error = match result {
             Ok(()) if summary.id.is_empty() => Error::failed("restic reported no snapshot"),
-            Ok(()) => return Ok(summary),
+            Ok(()) => {
+                let repository = self.id.get().cloned().unwrap_or_default();
+                return Ok(Summary {
+                    repository,
+                    ..summary
+                });
+            }
             Err(error)
                 if has_file_error
                     && matches!(error.kind, ErrorKind::Denied | ErrorKind::Failed) =>

@@ -26,8 +26,7 @@ impl Repository {
     /// # Errors
     /// It is damaged, and discarded. Or the check cannot finish, and the snapshot stays.
     pub async fn verify(&self, summary: Summary) -> Result<Summary, Error> {
-        let repository = self.id.get().cloned().unwrap_or_default();
-        let (cache, since) = (self.home.join(&repository), self.opened_at);
+        let (cache, since) = (self.home.join(&summary.repository), self.opened_at);
         let checked = async {
             let evicted = tokio::task::spawn_blocking(move || {
                 ["index", "snapshots", "data"]
@@ -45,10 +44,7 @@ impl Repository {
             self.check_trees(&summary.id).await
         };
         match checked.await {
-            Ok(()) => Ok(Summary {
-                repository,
-                ..summary
-            }),
+            Ok(()) => Ok(summary),
             Err(error) if error.kind == ErrorKind::Damaged => {
                 Err(self.discard(&summary, error).await)
             }

@@ -32,7 +32,9 @@ pub(super) async fn run(
                 .operate_on(&job.repository, Operation::List, None)
                 .await?;
             let last = series.last_backup(&kernel.state(), &job.repository, &list.items);
-            // An unreadable snapshot may be the newest.
+            // A snapshot that cannot be fetched now may be the newest. A damaged one is no backup.
+            list.errors
+                .retain(|it| !kelson_restic::Error::tells_of_damage(it));
             return list.errors.pop().map_or(Ok(Vec::from_iter(last)), Err);
         }
         BackupWork::Maintain(operation) => {
@@ -83,6 +85,9 @@ async fn back_up_control_plane(
     let access = kernel.control_plane_access(&series.object).await?;
     let saved = control_plane::back_up(kernel, &access, series, progress).await;
     let summary = saved.map_err(|it| kernel.on_member(access.explain_denial(it)))?;
+    kernel
+        .remember_repository(&series.object, &access, &summary)
+        .await;
     Ok(vec![(summary, BackupMethod::Snapshot)])
 }
 
@@ -100,8 +105,8 @@ async fn back_up(
     sorted.sort_by_key(|it| it.volume);
     let volumes = Vec::from_iter(sorted.iter().map(|it| it.volume));
     let job = match <[VolumeBackup; 1]>::try_from(sorted) {
-        Ok([order]) => Job::Backup(access, Box::new(order)),
-        Err(sorted) => Job::Unit(access, sorted),
+        Ok([order]) => Job::Backup(access.clone(), Box::new(order)),
+        Err(sorted) => Job::Unit(access.clone(), sorted),
     };
     let mut saved = Vec::new();
     let receive = |report| match report {
@@ -112,6 +117,9 @@ async fn back_up(
     };
     let done = kernel.run_job(agent, &job, receive).await;
     done.map_err(|it| kernel.on_agent(agent, &it))?;
+    if let Some(summary) = saved.first() {
+        kernel.remember_repository(store, &access, summary).await;
+    }
     let mut saved = BTreeMap::from_iter(volumes.into_iter().zip(saved));
     let results = orders
         .iter()

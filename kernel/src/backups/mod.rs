@@ -8,10 +8,12 @@ mod control_plane;
 mod controller;
 mod dumps;
 mod jobs;
+mod known;
 mod planner;
 mod repositories;
 mod restored;
 
 pub(crate) use controller::run_backups;
+pub(crate) use known::{blocks_new_volume, blocks_restore};
 pub use planner::{BackupJob, BackupPlanner, BackupWork};
 pub use restored::RestoredSeries;

@@ -77,8 +77,9 @@ pub enum BackupWork {
     Maintain(Operation),
 }
 
-/// The generations of an object and of its store. A change of either ends a backoff.
-type Settings = [Option<u64>; 2];
+/// The generations of an object and of its store, and the last acceptance of each one's repository.
+/// A change of any ends a backoff.
+type Settings = [Option<(u64, Index)>; 2];
 
 /// What is retried separately.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
@@ -526,7 +527,13 @@ fn job_for(state: &State, (owner, store): (&ObjectKey, &str), work: BackupWork) 
 }
 
 fn settings(state: &State, owner: &ObjectKey, store: &str) -> Settings {
-    [owner, &store_key(&owner.namespace, store)].map(|it| Some(state.objects.get(it)?.generation))
+    [owner, &store_key(&owner.namespace, store)].map(|key| {
+        let accepted = state.backups.get(key).map(|it| it.known.accepted);
+        Some((
+            state.objects.get(key)?.generation,
+            accepted.unwrap_or_default(),
+        ))
+    })
 }
 
 fn next_after(schedule: &str, time: WallTime) -> Option<WallTime> {

@@ -19,11 +19,14 @@ use kelson_state::State;
 use kelson_state::placement::attribute;
 use tokio::time::timeout;
 
+use super::known::expectation;
 use crate::handle::kernel::Kernel;
 
 /// How many agents are tried, since some may lack restic, a route or a mount.
 const MAX_AGENTS: usize = 3;
-const READ_TIMEOUT: Duration = Duration::from_secs(60);
+const PROBE_TIMEOUT: Duration = Duration::from_secs(60);
+/// A list that makes no progress fails much sooner.
+const LIST_TIMEOUT: Duration = Duration::from_secs(30 * 60);
 const MAINTENANCE_TIMEOUT: Duration = Duration::from_secs(12 * 3600);
 
 pub(super) fn store_key(namespace: &Namespace, store: &str) -> ObjectKey {
@@ -98,10 +101,17 @@ impl Kernel {
         if let Some(keys) = &spec.credentials {
             access.access_key = self.secret_text(namespace, &keys.access_key).await?;
             access.secret_key = self.secret_text(namespace, &keys.secret_key).await?;
+            if let Some(token) = &keys.session_token {
+                access.session_token = Some(self.secret_text(namespace, token).await?);
+            }
         }
+        let owner = store_key(namespace, store);
+        let (is_used, expected) = expectation(&self.state(), &owner, &access.location);
         Ok(Access {
             store: store.to_owned(),
-            is_used: self.has_used(&store_key(namespace, store), &access.location),
+            is_used,
+            expected,
+            time: Some(self.wall()),
             region: spec.region,
             ca: spec.ca,
             ..access
@@ -122,19 +132,14 @@ impl Kernel {
                     .to_owned(),
             );
         }
+        let (is_used, expected) = expectation(&self.state(), cluster, &access.location);
         Ok(Access {
             is_control_plane: true,
-            is_used: self.has_used(cluster, &access.location),
+            is_used,
+            expected,
             password,
             ..access
         })
-    }
-
-    fn has_used(&self, owner: &ObjectKey, location: &str) -> bool {
-        self.state()
-            .backups
-            .get(owner)
-            .is_some_and(|it| it.repository.is_used && it.repository.location == location)
     }
 
     async fn secret_text(
@@ -185,7 +190,8 @@ impl Kernel {
         near: Option<AgentId>,
     ) -> Result<BackupList, String> {
         let limit = match operation {
-            Operation::Probe | Operation::List => READ_TIMEOUT,
+            Operation::Probe => PROBE_TIMEOUT,
+            Operation::List => LIST_TIMEOUT,
             Operation::Expire(..) | Operation::Scrub(_) => MAINTENANCE_TIMEOUT,
         };
         let run = async {

@@ -21,7 +21,7 @@ const MAX_LISTED: usize = 5;
 #[derive(Debug, Args)]
 pub(super) struct StoreFlags {
     /// Restore the control plane's backup from this BackupStore URL; S3 keys are read from
-    /// AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY
+    /// AWS_ACCESS_KEY_ID, AWS_SECRET_ACCESS_KEY and AWS_SESSION_TOKEN
     #[arg(
         long,
         value_name = "URL",
@@ -104,6 +104,9 @@ impl StoreFlags {
             ca: self.endpoint_ca.as_ref().map(read).transpose()?,
             access_key: key("AWS_ACCESS_KEY_ID")?,
             secret_key: key("AWS_SECRET_ACCESS_KEY")?,
+            session_token: std::env::var("AWS_SESSION_TOKEN")
+                .ok()
+                .filter(|it| !it.is_empty()),
             ..Access::new(Namespace::default_namespace(), location, password)
         })
     }

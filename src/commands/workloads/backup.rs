@@ -43,6 +43,11 @@ enum BackupAction {
         #[arg(long)]
         wait: bool,
     },
+    /// Go on with what a store holds now, although its repository seems lost, replaced or mistyped
+    Accept {
+        /// A BackupStore, or Cluster/NAME for the control plane's repository
+        store: Target,
+    },
     /// Print a dump
     Cat(super::backup_cat::Cat),
     /// List the backups in the stores, including those of other clusters
@@ -72,6 +77,7 @@ pub(crate) async fn run(arguments: &Backup, context: &Context) -> Result<Exit> {
     };
     match &arguments.verb {
         BackupAction::Create { object, wait } => create(&client, context, object, *wait).await,
+        BackupAction::Accept { store } => super::backup_accept::run(&client, context, store).await,
         BackupAction::List { object, store } => {
             let mut query = scope(limit.as_ref());
             query.extend(store.as_deref().map(|it| ("store", it)));

@@ -1,6 +1,7 @@
 //! Commands that operate on running workloads and their volumes.
 
 pub(crate) mod backup;
+mod backup_accept;
 mod backup_cat;
 mod backup_restore;
 pub(crate) mod jobs;

@@ -216,7 +216,12 @@ async fn list_stores(
         let listed = kernel.list_backups(from, &store, query.to.or(near)).await;
         let listed =
             listed.map_err(|why| refused(format!("cannot read the store {store}: {why}")))?;
-        if let Some(why) = listed.errors.first().filter(|_| query.backup.is_none()) {
+        // Only the object's own record tells which of its backups is the last.
+        let unreadable = match *from == key.namespace && query.from_name.is_none() {
+            true => crate::backups::blocks_restore(state, key, &store, &listed),
+            false => listed.errors.first(),
+        };
+        if let Some(why) = unreadable.filter(|_| query.backup.is_none()) {
             return Err(refused(format!(
                 "the newest backup in {store} may be unreadable, so choose one with --backup: {why}"
             )));

@@ -16,6 +16,7 @@ use kelson_state::record::Volume;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep};
 
+use crate::backups::blocks_new_volume;
 use crate::handle::leader_term::{LeaderLoopResult, LeaderTerm};
 use crate::handle::throttled_watch::ThrottledWatch;
 
@@ -90,21 +91,22 @@ pub(crate) async fn run_holds(leader: LeaderTerm) -> LeaderLoopResult {
 
 async fn look_up(leader: LeaderTerm, (namespace, store, agent): Lookup, volumes: Vec<VolumeId>) {
     let backups = leader.list_backups(&namespace, &store, Some(agent)).await;
-    // An unreadable snapshot may be of any volume.
-    let backups = backups.and_then(|mut it| it.errors.pop().map_or(Ok(it.items), Err));
     let state = leader.state();
     for id in volumes {
         let Some(volume) = state.volumes.get(&id) else {
             continue;
         };
+        let unreadable = |error: &String| {
+            format!("the store {store} may have backups, but cannot be read ({error})")
+        };
         let reason = match &backups {
-            Ok(backups) => backups
+            Ok(list) => list
+                .items
                 .iter()
                 .rfind(|it| could_fill(&state, it, volume))
-                .map(|it| format!("the store {store} has a backup from {}", it.time)),
-            Err(error) => Some(format!(
-                "the store {store} may have backups, but cannot be read ({error})"
-            )),
+                .map(|it| format!("the store {store} has a backup from {}", it.time))
+                .or_else(|| blocks_new_volume(&state, volume, &store, list).map(unreadable)),
+            Err(error) => Some(unreadable(error)),
         };
         decide(&leader, volume, reason).await;
     }

@@ -119,7 +119,7 @@ pub(crate) const CRATES: &[CrateRule] = &[
     ),
     rule("kelson-volume-copy", &[]),
     rule("kelson-telemetry", &["kelson-model"]),
-    rule("kelson-restic", &["kelson-model"]),
+    rule("kelson-restic", &["kelson-model", "kelson-trust"]),
     rule("kelson-dependencies", &["kelson-model", "kelson-trust"]),
     rule("kelson-api-client", &["kelson-model", "kelson-trust"]),
     rule(
