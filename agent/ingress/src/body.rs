@@ -1,4 +1,4 @@
-//! Bodies, which are streamed with their trailers and never buffered.
+//! Bodies, which are streamed with their trailers.
 
 use std::pin::Pin;
 use std::sync::atomic::AtomicBool;
@@ -12,9 +12,10 @@ use crate::client::Exchange;
 use crate::connection::MAX_HEADER_BYTES;
 use crate::pool::BackendBody;
 use crate::rejection::Rejection;
+use crate::replay::{Reader, Recording};
 
-type BoxError = Box<dyn std::error::Error + Send + Sync>;
-type Polled<E> = Poll<Option<Result<Frame<Bytes>, E>>>;
+pub(crate) type BoxError = Box<dyn std::error::Error + Send + Sync>;
+pub(crate) type Polled<E> = Poll<Option<Result<Frame<Bytes>, E>>>;
 
 /// Absent if empty.
 #[derive(Default)]
@@ -32,6 +33,28 @@ pub(crate) enum Source {
     Http1(Incoming),
     /// With the rest of its declared length.
     Http2(h2::RecvStream, Option<u64>),
+    Recorded(Reader),
+}
+
+/// Recreates a request's body for another attempt.
+pub(crate) struct Replay {
+    recording: Recording,
+    upload: Arc<Upload>,
+    allowance: u64,
+}
+
+impl Replay {
+    /// `None` if too much of the body has been sent.
+    pub(crate) fn body(&self) -> Option<RequestBody> {
+        let source = Source::Recorded(self.recording.rewind()?);
+        self.upload.is_finished.store(false, Relaxed);
+        Some(RequestBody(Some(Box::new(Streaming {
+            source,
+            upload: Arc::clone(&self.upload),
+            allowance: self.allowance,
+            hold: None,
+        }))))
+    }
 }
 
 /// The state of a request body that a backend's connection has taken over.
@@ -44,17 +67,40 @@ pub(crate) struct Upload {
 }
 
 impl Source {
-    fn is_finished(&self) -> bool {
+    pub(crate) fn is_finished(&self) -> bool {
         match self {
             Self::Http1(body) => body.is_end_stream(),
             Self::Http2(stream, _) => stream.is_end_stream(),
+            Self::Recorded(reader) => reader.is_finished(),
         }
     }
 
-    fn poll_frame(&mut self, context: &mut Context<'_>) -> Polled<BoxError> {
+    /// The rest of the declared length.
+    pub(crate) fn length(&self) -> Option<u64> {
+        match self {
+            Self::Http1(body) => body.size_hint().exact(),
+            Self::Http2(_, length) => *length,
+            Self::Recorded(reader) => reader.length(),
+        }
+    }
+
+    pub(crate) fn buffered(&mut self) -> u64 {
+        match self {
+            Self::Http1(body) => body
+                .size_hint()
+                .upper()
+                .unwrap_or(u64::MAX)
+                .min(MAX_HEADER_BYTES.into()),
+            Self::Http2(stream, _) => stream.flow_control().used_capacity() as u64,
+            Self::Recorded(reader) => reader.buffered(),
+        }
+    }
+
+    pub(crate) fn poll_frame(&mut self, context: &mut Context<'_>) -> Polled<BoxError> {
         let (stream, length) = match self {
             Self::Http1(body) => return Pin::new(body).poll_frame(context).map_err(Into::into),
             Self::Http2(stream, length) => (stream, length),
+            Self::Recorded(reader) => return reader.poll_frame(context),
         };
         let Some(data) = ready!(stream.poll_data(context)).transpose()? else {
             let trailers = ready!(stream.poll_trailers(context))?;
@@ -84,15 +130,21 @@ impl RequestBody {
 
     /// The most that the client's connection has buffered of a body that was not read yet.
     pub(crate) fn buffered(&mut self) -> u64 {
-        match self.0.as_mut().map(|it| &mut it.source) {
-            None => 0,
-            Some(Source::Http1(body)) => body
-                .size_hint()
-                .upper()
-                .unwrap_or(u64::MAX)
-                .min(MAX_HEADER_BYTES.into()),
-            Some(Source::Http2(stream, _)) => stream.flow_control().used_capacity() as u64,
-        }
+        self.0.as_mut().map_or(0, |it| it.source.buffered())
+    }
+
+    /// Keeps what is read from now on; `None` if the body is empty.
+    pub(crate) fn record(&mut self) -> Option<Replay> {
+        let mut body = self.0.take()?;
+        let (recording, reader) = Recording::start(body.source);
+        body.source = Source::Recorded(reader);
+        let replay = Replay {
+            recording,
+            upload: Arc::clone(&body.upload),
+            allowance: body.allowance,
+        };
+        self.0 = Some(body);
+        Some(replay)
     }
 
     /// Fails at once if the declared length is too large, and otherwise when the limit is passed.
@@ -153,11 +205,8 @@ impl Body for RequestBody {
     }
 
     fn size_hint(&self) -> SizeHint {
-        match self.0.as_ref().map(|it| &it.source) {
-            None => SizeHint::with_exact(0),
-            Some(Source::Http1(body)) => body.size_hint(),
-            Some(Source::Http2(_, length)) => length.map(SizeHint::with_exact).unwrap_or_default(),
-        }
+        let length = self.0.as_ref().map_or(Some(0), |it| it.source.length());
+        length.map(SizeHint::with_exact).unwrap_or_default()
     }
 }
 

@@ -1,8 +1,10 @@
 //! Sends a request to a backend, with retries and a timeout.
 //!
-//! *Guarantees*: a request is repeated only if none of it was sent, or if it has a safe method and
-//! no body. A response, whatever its status, is never retried.
+//! *Guarantees*: a request is repeated only if none of it was sent, if an HTTP/2 backend declares
+//! it unprocessed, or if it has a safe method and no body. A response, whatever its status, is
+//! never retried.
 
+use std::error::Error as _;
 use std::io;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
@@ -49,6 +51,7 @@ impl Forward<'_> {
         let is_http2 = request.version() == Version::HTTP_2;
         let upload = request.body().upload();
         let is_repeatable = upload.is_none() && request.method().is_safe();
+        let replay = is_http2.then(|| request.body_mut().record()).flatten();
         let mut preferred = self.preferred;
         let mut dispatch = Dispatch::new(self.balancer, &shared.config.limits.hold);
         let mut failure = Rejection::BackendFailed;
@@ -76,7 +79,7 @@ impl Forward<'_> {
             }
             if let Some(mut lease) = lease {
                 dispatch.connected();
-                let copy = is_repeatable.then(|| copy_of(request));
+                let copy = (is_repeatable || is_http2).then(|| copy_of(request));
                 if let Some(interim) = self.interim.filter(|_| !is_http2) {
                     interim.listen(request);
                 }
@@ -101,13 +104,19 @@ impl Forward<'_> {
                     Err(error) => error,
                 };
                 debug!(task = %backend.task, error = %error.error(), "a request to a backend failed");
-                if !is_reused || is_http2 {
+                let (is_declined, unsent) = (is_unprocessed(error.error()), error.take_message());
+                // Servers also retire HTTP/2 connections, after so many requests or so much time.
+                if !is_reused || is_http2 && !is_declined && unsent.is_none() {
                     backend.record_failure(error.error());
                 }
-                *request = error
-                    .take_message()
-                    .or(copy)
-                    .ok_or(Rejection::BackendFailed)?;
+                let again = || {
+                    let mut copy = copy.filter(|_| is_repeatable || is_declined)?;
+                    if let Some(replay) = &replay {
+                        *copy.body_mut() = replay.body()?;
+                    }
+                    Some(copy)
+                };
+                *request = unsent.or_else(again).ok_or(Rejection::BackendFailed)?;
                 dispatch.failed(&backend);
             } else if matches!(failure, Rejection::BackendTls) {
                 dispatch.failed(&backend);
@@ -117,6 +126,15 @@ impl Forward<'_> {
         }
         Err(failure)
     }
+}
+
+/// Whether the stream was refused, or lies beyond the last ID of a GOAWAY (RFC 9113, 8.7). `h2`
+/// reports a GOAWAY only to such streams.
+fn is_unprocessed(error: &hyper::Error) -> bool {
+    let cause = error.source().and_then(|it| it.downcast_ref::<h2::Error>());
+    cause.is_some_and(|it| {
+        it.is_remote() && (it.is_go_away() || it.reason() == Some(h2::Reason::REFUSED_STREAM))
+    })
 }
 
 /// The backend records a failure.

@@ -34,6 +34,7 @@ mod pool;
 mod proxy_protocol;
 mod rate_limit;
 mod rejection;
+mod replay;
 mod request;
 mod rule;
 mod sticky;

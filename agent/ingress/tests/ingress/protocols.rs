@@ -151,3 +151,57 @@ async fn responses_keep_their_length_and_a_truncated_one_stays_incomplete() {
     drop(backend);
     assert_eq!(until_closed(client).await, "");
 }
+
+/// Reads HTTP/2 frames until a stream ends, and returns its ID.
+async fn ended_stream(socket: &mut tokio::net::TcpStream) -> [u8; 4] {
+    use tokio::io::AsyncReadExt as _;
+    socket.read_exact(&mut [0; 24]).await.unwrap();
+    loop {
+        let mut head = [0; 9];
+        socket.read_exact(&mut head).await.unwrap();
+        let length = u32::from_be_bytes([0, head[0], head[1], head[2]]);
+        socket
+            .read_exact(&mut vec![0; length as usize])
+            .await
+            .unwrap();
+        if head[3] <= 1 && head[4] & 1 == 1 {
+            return head[5..].try_into().unwrap();
+        }
+    }
+}
+
+#[tokio::test]
+async fn a_post_is_sent_again_only_if_the_backend_declares_it_unprocessed() {
+    use tokio::io::AsyncWriteExt as _;
+    const SETTINGS: &[u8] = &[0, 0, 0, 4, 0, 0, 0, 0, 0];
+    let reset = |code: u8| vec![0, 0, 4, 3, 0, 0, 0, 0, 1, 0, 0, 0, code];
+    let go_away =
+        |last: u8, code: u8| vec![0, 0, 8, 7, 0, 0, 0, 0, 0, 0, 0, 0, last, 0, 0, 0, code];
+    for (frame, expected) in [
+        (reset(7), "b'order'"),
+        (go_away(0, 0), "b'order'"),
+        (reset(2), "502 Bad Gateway"),
+        (go_away(1, 0), "502 Bad Gateway"),
+        (go_away(1, 2), "502 Bad Gateway"),
+    ] {
+        let (listener, address) = listen().await;
+        let changes = [
+            service("web", &[address]),
+            to_web(json!({"protocol": "http2"})),
+        ];
+        let proxy = Proxy::start(changes, |_| {});
+        let backend = async {
+            let mut socket = accept(&listener).await;
+            assert_eq!(soon(ended_stream(&mut socket)).await, [0, 0, 0, 1]);
+            socket
+                .write_all(&[SETTINGS, &frame].concat())
+                .await
+                .unwrap();
+            socket.shutdown().await.unwrap();
+            crate::support::echo_on(listener, "web");
+            socket
+        };
+        let request = proxy.request("POST /", "a.test", "Content-Length: 5\n\norder");
+        assert_has(&tokio::join!(request, backend).0, expected);
+    }
+}

@@ -1,0 +1,164 @@
+//! Keeps the start of a request body, for an HTTP/2 backend that declares the request unprocessed.
+//!
+//! *Guarantees*: the body still streams. Only the reader of the latest attempt takes frames from
+//! the client. Recording stops at the response, or at a limit per request or over all requests.
+
+use std::sync::atomic::AtomicUsize;
+use std::sync::atomic::Ordering::Relaxed;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::task::{Context, Poll, ready};
+
+use hyper::body::{Bytes, Frame};
+
+use crate::body::{BoxError, Polled, Source};
+
+/// Above the initial flow-control window of common servers, which bounds what they can refuse.
+const MAX_BYTES: usize = 2 << 20;
+const MAX_TOTAL_BYTES: usize = 64 << 20;
+/// What a frame is charged beyond its data.
+const FRAME_BYTES: usize = 128;
+
+static TOTAL_BYTES: AtomicUsize = AtomicUsize::new(0);
+
+struct Tape {
+    source: Source,
+    has_ended: bool,
+    frames: Vec<Frame<Bytes>>,
+    /// Its share of [`TOTAL_BYTES`].
+    bytes: usize,
+    /// Whether `frames` has everything that was read.
+    is_recording: bool,
+    attempt: usize,
+    /// The next frame of that attempt.
+    position: usize,
+}
+
+/// Starts the body again. Dropping it ends the recording.
+pub(crate) struct Recording(Arc<Mutex<Tape>>);
+
+/// The body of one attempt.
+pub(crate) struct Reader(Arc<Mutex<Tape>>, usize);
+
+fn lock(tape: &Mutex<Tape>) -> MutexGuard<'_, Tape> {
+    tape.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+/// Copies the data, because a slice would keep the client's whole read buffer.
+fn copy_of(frame: &Frame<Bytes>) -> Frame<Bytes> {
+    match frame.data_ref() {
+        Some(data) => Frame::data(Bytes::copy_from_slice(data)),
+        None => Frame::trailers(frame.trailers_ref().cloned().unwrap_or_default()),
+    }
+}
+
+impl Tape {
+    fn record(&mut self, frame: &Frame<Bytes>) {
+        let size = frame.data_ref().map_or(0, Bytes::len) + FRAME_BYTES;
+        self.bytes += size;
+        let total = TOTAL_BYTES.fetch_add(size, Relaxed) + size;
+        self.is_recording = self.bytes <= MAX_BYTES && total <= MAX_TOTAL_BYTES;
+        if self.is_recording {
+            self.frames.push(copy_of(frame));
+            self.position += 1;
+        }
+    }
+
+    fn unsent(&self) -> u64 {
+        let data = self
+            .frames
+            .iter()
+            .skip(self.position)
+            .filter_map(Frame::data_ref);
+        data.map(|it| it.len() as u64).sum()
+    }
+
+    /// Frees the frames once no attempt needs them.
+    fn trim(&mut self) {
+        if !self.is_recording && self.position >= self.frames.len() && self.bytes > 0 {
+            TOTAL_BYTES.fetch_sub(std::mem::take(&mut self.bytes), Relaxed);
+            self.frames = Vec::new();
+        }
+    }
+}
+
+impl Drop for Tape {
+    fn drop(&mut self) {
+        TOTAL_BYTES.fetch_sub(self.bytes, Relaxed);
+    }
+}
+
+impl Recording {
+    pub(crate) fn start(source: Source) -> (Self, Reader) {
+        let tape = Arc::new(Mutex::new(Tape {
+            source,
+            has_ended: false,
+            frames: Vec::new(),
+            bytes: 0,
+            is_recording: true,
+            attempt: 0,
+            position: 0,
+        }));
+        (Self(Arc::clone(&tape)), Reader(tape, 0))
+    }
+
+    /// The body from its start; `None` if a limit was reached.
+    pub(crate) fn rewind(&self) -> Option<Reader> {
+        let mut tape = lock(&self.0);
+        tape.is_recording.then(|| {
+            tape.attempt += 1;
+            tape.position = 0;
+            Reader(Arc::clone(&self.0), tape.attempt)
+        })
+    }
+}
+
+impl Drop for Recording {
+    fn drop(&mut self) {
+        let mut tape = lock(&self.0);
+        tape.is_recording = false;
+        tape.trim();
+    }
+}
+
+impl Reader {
+    pub(crate) fn poll_frame(&mut self, context: &mut Context<'_>) -> Polled<BoxError> {
+        let mut tape = lock(&self.0);
+        // The stream of an earlier attempt is closed, which ends its task.
+        if tape.attempt != self.1 {
+            return Poll::Pending;
+        }
+        if let Some(frame) = tape.frames.get(tape.position).map(copy_of) {
+            tape.position += 1;
+            tape.trim();
+            return Poll::Ready(Some(Ok(frame)));
+        }
+        if tape.has_ended {
+            return Poll::Ready(None);
+        }
+        let frame = ready!(tape.source.poll_frame(context));
+        match &frame {
+            Some(Ok(frame)) if tape.is_recording => tape.record(frame),
+            Some(Ok(_)) => {}
+            Some(Err(_)) => tape.is_recording = false,
+            None => tape.has_ended = true,
+        }
+        tape.trim();
+        Poll::Ready(frame)
+    }
+
+    pub(crate) fn is_finished(&self) -> bool {
+        let tape = lock(&self.0);
+        tape.position >= tape.frames.len() && (tape.has_ended || tape.source.is_finished())
+    }
+
+    /// The rest of the declared length.
+    pub(crate) fn length(&self) -> Option<u64> {
+        let tape = lock(&self.0);
+        Some(tape.source.length()? + tape.unsent())
+    }
+
+    pub(crate) fn buffered(&self) -> u64 {
+        let mut tape = lock(&self.0);
+        tape.source.buffered() + tape.unsent()
+    }
+}
