@@ -49,6 +49,8 @@ pub(crate) struct Tree {
     pub(super) is_rootless: bool,
     /// By inode, the owners other than root that a rootless agent could not set.
     pub(crate) unset_owners: BTreeMap<u64, Owner>,
+    /// By inode, the directories that were created as parents and have no entry of their own.
+    pub(crate) implicit_directories: BTreeMap<u64, PathBuf>,
     bytes: u64,
     entries: u64,
 }
@@ -70,6 +72,7 @@ impl Tree {
             owner,
             is_rootless: is_rootless(),
             unset_owners: BTreeMap::new(),
+            implicit_directories: BTreeMap::new(),
             bytes: 0,
             entries: 0,
         })
@@ -108,7 +111,7 @@ impl Tree {
     }
 
     /// Counts an entry against the limits, before it is written.
-    pub(super) fn count(&mut self, size: u64) -> Result<(), Error> {
+    pub(crate) fn count(&mut self, size: u64) -> Result<(), Error> {
         self.entries += 1;
         self.bytes = self.bytes.saturating_add(size.max(BLOCK));
         if self.bytes > MAX_BYTES || self.entries > MAX_ENTRIES {
@@ -161,6 +164,8 @@ impl Tree {
                 result => result?,
             }
             current = open_child(&current, name)?;
+            self.implicit_directories
+                .insert(fs::fstat(&current)?.st_ino, prefix.clone());
             self.apply(
                 current.as_fd(),
                 &Metadata {
@@ -198,7 +203,7 @@ impl Tree {
         Ok(make(&parent, name)?)
     }
 
-    pub(super) fn directory(&mut self, path: &Path, mut metadata: Metadata) -> Result<(), Error> {
+    pub(crate) fn directory(&mut self, path: &Path, mut metadata: Metadata) -> Result<(), Error> {
         if self.is_rootless {
             // Otherwise the agent could neither fill nor delete it.
             metadata.mode |= 0o700;
@@ -212,6 +217,8 @@ impl Tree {
                 open_child(parent, name)
             })
         })?;
+        self.implicit_directories
+            .remove(&fs::fstat(&directory)?.st_ino);
         self.apply(directory.as_fd(), &metadata)
     }
 

@@ -110,6 +110,18 @@ impl Image {
         Ok(None)
     }
 
+    /// The visible copies of a directory, the topmost first. It follows no symbolic link.
+    pub(super) fn copies_of(&self, directory: &Path) -> io::Result<Vec<PathBuf>> {
+        let mut copies = self.layers.clone();
+        for name in directory {
+            copies = match self.look_up(&copies, name)? {
+                Node::Directory(copies) => copies,
+                Node::Link(_) | Node::File(_) => Vec::new(),
+            };
+        }
+        Ok(copies)
+    }
+
     fn look_up(&self, parents: &[PathBuf], name: &OsStr) -> io::Result<Node> {
         let mut copies = Vec::new();
         for path in parents.iter().map(|it| it.join(name)) {

@@ -9,6 +9,7 @@ use tempfile::TempDir;
 use tokio::sync::mpsc;
 
 use super::cache::{Store, name_of};
+use super::parents::record_implicit;
 use super::partial::Partial;
 use super::progress::Meter;
 use crate::archive::tar_archive;
@@ -62,14 +63,30 @@ impl Store {
         };
         let (staged, bytes) =
             unpacked.map_err(|error| error.context(format!("layer {:.12}", layer.digest.hex())))?;
-        self.blocking(move |store| {
-            let path = staged.path().to_owned();
-            let owned = store.apply_owners(&path).map_err(Error::from);
-            let committed = owned.and_then(|()| store.commit(staged, bytes, &name, &origin));
-            store.remove_tree(&path);
-            committed
-        })
-        .await
+        self.blocking(move |store| store.commit_layer(staged, bytes, &name, &origin))
+            .await
+    }
+
+    pub(super) fn stage_layer(&self) -> Result<(TempDir, Tree), Error> {
+        let staged = self.stage()?;
+        let root = staged.path().join("fs");
+        fs::create_dir(&root)?;
+        fs::set_permissions(&root, fs::Permissions::from_mode(0o755))?;
+        Ok((staged, Tree::open(&root, None)?))
+    }
+
+    pub(super) fn commit_layer(
+        &self,
+        staged: TempDir,
+        bytes: u64,
+        name: &str,
+        origin: &str,
+    ) -> Result<(), Error> {
+        let path = staged.path().to_owned();
+        let owned = self.apply_owners(&path).map_err(Error::from);
+        let committed = owned.and_then(|()| self.commit(staged, bytes, name, origin));
+        self.remove_tree(&path);
+        committed
     }
 
     async fn download_layer(
@@ -80,11 +97,7 @@ impl Store {
     ) -> Result<(TempDir, u64), Error> {
         let (sender, chunks) = mpsc::channel(16);
         let unpacking = self.blocking(|store| {
-            let staged = store.stage()?;
-            let root = staged.path().join("fs");
-            fs::create_dir(&root)?;
-            fs::set_permissions(&root, fs::Permissions::from_mode(0o755))?;
-            let mut tree = Tree::open(&root, None)?;
+            let (staged, mut tree) = store.stage_layer()?;
             tar_archive::unpack(
                 Chunks {
                     chunks,
@@ -93,6 +106,7 @@ impl Store {
                 &mut tree,
             )?;
             store.record_owners(staged.path(), &tree)?;
+            record_implicit(staged.path(), &tree)?;
             Ok((staged, tree.bytes()))
         });
         let feeding = async {

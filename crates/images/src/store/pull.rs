@@ -248,11 +248,12 @@ impl Store {
         for name in &names {
             self.touch(name);
         }
-        Ok(Record {
+        let record = Record {
             digest: digest.clone(),
             config,
             layers: names,
-        })
+        };
+        self.blocking(|store| store.restore_parents(record)).await
     }
 
     fn record_path(
