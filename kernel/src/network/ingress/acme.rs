@@ -15,7 +15,9 @@ use kelson_model::secret::{SecretName, SecretStorage, key_id};
 use kelson_state::command::{Command, RecordAcme};
 use kelson_state::record::{AcmeRecord, IssuedCertificate};
 use kelson_state::{Reply, State};
-use kelson_trust::{AcmeAccount, AcmeError, Plaintext, ServerCertificate, storage_of};
+use kelson_trust::{
+    AcmeAccount, AcmeError, Plaintext, RenewalWindow, ServerCertificate, storage_of,
+};
 use tokio::time::sleep;
 use tracing::warn;
 
@@ -87,6 +89,38 @@ pub(super) async fn register(
     Ok(store(kernel, pool, Some(record)).await?)
 }
 
+/// Asks the CA when to renew the certificate of an owner.
+pub(super) async fn renewal_window(
+    kernel: &LeaderTerm,
+    owner: &ObjectKey,
+) -> Result<Option<RenewalWindow>, AcmeError> {
+    let state = kernel.state();
+    let (Some((pool, issuer)), Some(record)) = (issuer(&state), state.acme.get(owner).cloned())
+    else {
+        return Ok(None);
+    };
+    let account = state
+        .acme
+        .get(&pool)
+        .filter(|it| it.directory == issuer.directory)
+        .cloned();
+    let account = account.ok_or_else(|| "the ACME account is not registered yet".to_owned())?;
+    drop(state);
+    let certificate = open_certificate(kernel, owner, &record).await?;
+    let credentials = decrypt(kernel, &pool, &account).await.map_err(message)?;
+    let account = AcmeAccount::restore(&issuer, credentials.expose()).await?;
+    account.renewal_window(&certificate).await
+}
+
+async fn open_certificate(
+    kernel: &Kernel,
+    owner: &ObjectKey,
+    record: &AcmeRecord,
+) -> Result<ServerCertificate, String> {
+    let pem = decrypt(kernel, owner, record).await.map_err(message)?;
+    ServerCertificate::from_pem(pem.expose()).map_err(message)
+}
+
 /// The certificate that a Route needs.
 #[derive(Clone, PartialEq)]
 pub(super) struct Order {
@@ -112,8 +146,13 @@ impl Order {
             .map_err(message)?;
         let ordering = async {
             let account = AcmeAccount::restore(&self.issuer, credentials.expose()).await?;
+            let replaced = self.replaced(kernel, route).await;
             account
-                .order(&self.hosts, self.issuer.profile.as_deref(), None)
+                .order(
+                    &self.hosts,
+                    self.issuer.profile.as_deref(),
+                    replaced.as_ref(),
+                )
                 .await
         };
         let pem = ordering.await;
@@ -139,6 +178,18 @@ impl Order {
             ..AcmeRecord::clone(&account)
         };
         Ok(store(kernel, owner, Some(record)).await?)
+    }
+
+    /// The certificate from this CA that is due. An order is also valid without it.
+    async fn replaced(&self, kernel: &Kernel, route: &ObjectKey) -> Option<ServerCertificate> {
+        let state = kernel.state();
+        let issued = Issued::new(&state);
+        let (owner, record, _) = self.due.iter().find_map(|host| {
+            issued
+                .get(route, host)
+                .filter(|it| it.1.directory == self.issuer.directory)
+        })?;
+        open_certificate(kernel, owner, record).await.ok()
     }
 
     /// Fails for the hosts that a change of the CA would leave with an untrusted certificate in

@@ -2,7 +2,6 @@
 
 use std::collections::BTreeSet;
 
-use kelson_model::id::Digest;
 use kelson_model::object::{Health, ObjectKey};
 use kelson_model::pool::AcmeIssuer;
 use kelson_model::route::{ANY_HOST, RouteSpec};
@@ -135,10 +134,10 @@ impl<'a> Certificates<'a> {
         let mut conditions = Vec::new();
         for host in hosts {
             let stored = self.issued.get(key, host);
-            let current = stored
-                .filter(|it| it.1.directory == issuer.directory && self.now < it.2.not_after)
-                .map(|it| it.2);
-            let is_needed = current.is_none_or(|it| self.now >= renewal_time(it));
+            let current =
+                stored.filter(|it| it.1.directory == issuer.directory && self.now < it.2.not_after);
+            let renewals = &mut self.jobs.renewals;
+            let is_needed = current.is_none_or(|it| self.now >= renewals.time(issuer, it.0, it.2));
             let is_due = is_needed && self.needed.insert(host_key(key, host));
             let failure = self
                 .jobs
@@ -165,7 +164,7 @@ impl<'a> Certificates<'a> {
                         .want(pool, Work::Register(issuer.clone()))
                         .and_then(Result::err),
                 };
-                conditions.extend(host_condition(host, current, why));
+                conditions.extend(host_condition(host, current.map(|it| it.2), why));
             }
         }
         // Hosts share a certificate, because CAs limit the certificates per domain. One that was
@@ -255,15 +254,4 @@ fn host_condition(
             Condition(Health::Degraded, "OrderFailed", message)
         }
     })
-}
-
-/// Leaves a third of the validity for retries, and spreads out renewals by a tenth of that.
-fn renewal_time(certificate: &IssuedCertificate) -> WallTime {
-    let (from, until) = (certificate.not_before.0, certificate.not_after.0);
-    let validity = until.saturating_sub(from);
-    let seed = certificate
-        .hosts
-        .first()
-        .map_or(0, |it| Digest::of(it.as_bytes()).number());
-    WallTime(until - validity / 3 - seed % (validity / 30 + 1))
 }

@@ -18,6 +18,7 @@ use tokio::time::sleep;
 use tracing::warn;
 
 use super::order_backoff::OrderBackoff;
+use super::renewal::Renewals;
 use super::tls_key_delivery::Origin;
 use super::{acme, passwords};
 use crate::handle::leader_term::LeaderTerm;
@@ -57,6 +58,7 @@ pub(super) struct Jobs {
     kernel: LeaderTerm,
     orders: Arc<Semaphore>,
     pub(super) failures: OrderBackoff,
+    pub(super) renewals: Renewals,
     jobs: BTreeMap<ObjectKey, Job>,
 }
 
@@ -65,6 +67,7 @@ impl Jobs {
         let failures = OrderBackoff::load(&kernel.state());
         Self {
             failures,
+            renewals: Renewals::new(kernel.clone()),
             kernel,
             orders: Arc::new(Semaphore::new(CONCURRENT_ORDERS)),
             jobs: BTreeMap::new(),
@@ -106,6 +109,7 @@ impl Jobs {
 
     /// Ends a pass.
     pub(super) fn cancel_unwanted(&mut self) {
+        self.renewals.cancel_unwanted();
         self.jobs
             .retain(|_, job| std::mem::take(&mut job.is_wanted));
     }

@@ -15,6 +15,7 @@ mod jobs;
 mod order_backoff;
 mod passwords;
 mod reachability;
+mod renewal;
 mod route_view;
 mod tls_key_delivery;
 
