@@ -21,8 +21,8 @@ pub(crate) enum ExportError {
     TooLarge,
     /// So many records are unacceptable, and later ones may be fine.
     BadRecords(String, u64),
-    /// The batch must not be retried, and the next is likely to fail too.
-    Refused(String),
+    /// The receiver works, but rejects the batch with this status. Any record may be the cause.
+    Refused(String, u16),
 }
 
 pub(crate) enum Exporter {
@@ -44,10 +44,11 @@ impl Exporter {
             return Err("`url` is not encrypted; put credentials in `headers`".to_owned());
         }
         let inapplicable: &[&str] = match url.scheme() {
-            "https" => &["max-message"],
-            "http" => &["max-message", "ca.pem", "client.pem"],
+            "https" => &["max-message", "framing"],
+            "http" => &["max-message", "framing", "ca.pem", "client.pem"],
             "syslog+tls" => &["headers"],
-            "syslog+tcp" | "syslog+udp" => &["headers", "ca.pem", "client.pem"],
+            "syslog+tcp" => &["headers", "ca.pem", "client.pem"],
+            "syslog+udp" => &["headers", "framing", "ca.pem", "client.pem"],
             _ => return Err(USAGE.to_owned()),
         };
         if let Some(field) = inapplicable.iter().find(|it| values.get(it).is_some()) {

@@ -11,7 +11,7 @@ use kelson_trust::{
     retry_after, root_cause,
 };
 use prost::Message;
-use reqwest::header::{CONTENT_LENGTH, CONTENT_TYPE, HeaderMap};
+use reqwest::header::{CONTENT_TYPE, HeaderMap};
 use reqwest::{Client, Url};
 
 use crate::exporter::{CONNECT_TIMEOUT, EXPORT_TIMEOUT, ExportError};
@@ -20,9 +20,8 @@ use crate::settings::static_labels;
 
 const MAX_RESPONSE_BYTES: usize = 64 << 10;
 /// Labels that also have a name in OpenTelemetry's semantic conventions.
-const CONVENTIONS: [(&str, &str); 3] = [
+const CONVENTIONS: [(&str, &str); 2] = [
     ("namespace", "service.namespace"),
-    ("instance", "service.instance.id"),
     ("stream", "log.iostream"),
 ];
 
@@ -102,6 +101,9 @@ struct RpcStatus {
 pub(crate) struct Otlp {
     client: Client,
     url: Url,
+    /// The other reading of a path that may be a base URL or a complete one.
+    fallback: Option<Url>,
+    node: String,
     attributes: Vec<(String, String)>,
     /// Removed from the receiver's messages, which may quote them.
     credentials: Redactor,
@@ -109,7 +111,13 @@ pub(crate) struct Otlp {
 
 impl Otlp {
     pub(crate) fn new(mut url: Url, values: &ConfigValues, node: &str) -> Result<Self, String> {
-        if url.path() == "/" {
+        let base = url.path().trim_end_matches('/');
+        let fallback = (!base.is_empty() && !base.ends_with("/v1/logs")).then(|| {
+            let mut other = url.clone();
+            other.set_path(&format!("{base}/v1/logs"));
+            other
+        });
+        if base.is_empty() {
             url.set_path("/v1/logs");
         }
         let headers = parse_headers(values.get("headers").unwrap_or_default())?;
@@ -121,6 +129,8 @@ impl Otlp {
             credentials,
             client: client(&url, values, headers)?,
             url,
+            fallback,
+            node: node.to_owned(),
             attributes,
         })
     }
@@ -137,12 +147,23 @@ impl Otlp {
         for (label, name) in CONVENTIONS {
             attributes.extend(labels.get(label).map(|it| (name.to_owned(), it.to_owned())));
         }
+        // Loki indexes this attribute, and rejects a record that is an hour behind others with the
+        // same value. Only the records of one log are in order.
+        let instance = match labels.get("task").zip(labels.get("stream")) {
+            Some((task, stream)) => format!("{task}/{stream}"),
+            None => format!("{}/{}", self.node, labels.record_type.name()),
+        };
+        attributes.insert("service.instance.id".to_owned(), instance);
         let attribute = |(key, text): (String, String)| KeyValue {
             key,
             value: StringValue { text: text.into() },
         };
         let record = |it: &Record| LogRecord {
-            time_unix_nano: it.unix_ms.saturating_mul(1_000_000),
+            // Loki keeps only one of the records with the same time and text.
+            time_unix_nano: it
+                .unix_ms
+                .saturating_mul(1_000_000)
+                .saturating_add(it.sequence),
             body: StringValue {
                 text: match str::from_utf8(&it.body) {
                     Ok(_) => it.body.clone(),
@@ -162,18 +183,42 @@ impl Otlp {
         }
     }
 
-    pub(crate) async fn send(&self, groups: &[Group]) -> Result<(), ExportError> {
+    /// OTLP has the same statuses for bad records as for a wrong scheme, header or path. A batch
+    /// counts as refused only if a request without records fares better.
+    pub(crate) async fn send(&mut self, groups: &[Group]) -> Result<(), ExportError> {
+        let mut result = self.post(groups).await;
+        if let (Err(ExportError::Refused(_, 404 | 405)), Some(other)) =
+            (&result, &mut self.fallback)
+        {
+            std::mem::swap(&mut self.url, other);
+            result = self.post(groups).await;
+        }
+        let Err(ExportError::Refused(message, status)) = result else {
+            return result;
+        };
+        if groups.is_empty() || matches!(status, 401 | 404 | 405 | 407 | 408 | 415) {
+            return Err(ExportError::Retry(message, None));
+        }
+        let is_single = matches!(groups, [only] if only.records.len() == 1);
+        match self.post(&[]).await {
+            Err(_) => Err(ExportError::Retry(message, None)),
+            // The receiver may have recovered just now.
+            Ok(()) if is_single => self.post(groups).await,
+            Ok(()) => Err(ExportError::Refused(message, status)),
+        }
+    }
+
+    async fn post(&self, groups: &[Group]) -> Result<(), ExportError> {
         let (now, host) = (now_ms(), self.url.authority());
-        let resource_logs = groups
-            .iter()
-            .map(|it| self.resource_logs(it, now))
-            .collect();
+        let mut resource_logs = Vec::from_iter(groups.iter().map(|it| self.resource_logs(it, now)));
+        if groups.is_empty() {
+            // Some receivers reject an empty body.
+            resource_logs.push(ResourceLogs::default());
+        }
         let body = ExportRequest { resource_logs }.encode_to_vec();
         let request = self
             .client
             .post(self.url.clone())
-            // The client omits it for the empty body of a probe, and some receivers require it.
-            .header(CONTENT_LENGTH, body.len())
             .header(CONTENT_TYPE, "application/x-protobuf");
         let unreachable = |error| {
             ExportError::Retry(
@@ -221,10 +266,39 @@ impl Otlp {
             // A redirect is not followed, because it would carry the headers to another host.
             300..400 | 429 | 502..=504 => ExportError::Retry(message, retry_after(&response)),
             413 => ExportError::TooLarge,
-            400 => ExportError::BadRecords(message, u64::MAX),
-            _ => ExportError::Refused(message),
+            // Loki's answer to a request without records.
+            422 if groups.is_empty() => return Ok(()),
+            400 if let count @ 1.. = rejected_by_loki(&String::from_utf8_lossy(&body)) => {
+                ExportError::BadRecords(message, count)
+            }
+            status => ExportError::Refused(message, status),
         })
     }
+}
+
+/// Loki stores the acceptable records of a batch, and counts the others in the text of a 400.
+fn rejected_by_loki(text: &str) -> u64 {
+    let number = |word: Option<&str>| word?.parse::<u64>().ok();
+    let ignored = text.split("total ignored: ").skip(1);
+    let ignored: u64 = ignored
+        .filter_map(|it| number(it.split(' ').next()))
+        .fold(0, u64::saturating_add);
+    let reasons = [
+        "has timestamp too old",
+        "has timestamp too new",
+        "Max entry size",
+        "max entry size",
+    ];
+    let invalid = text
+        .split("; ")
+        .filter(|it| reasons.iter().any(|reason| it.contains(reason)));
+    let count = |error: &str| {
+        let before = error.split_once(" errors like")?.0;
+        number(before.rsplit(|it: char| !it.is_ascii_digit()).next())
+    };
+    invalid
+        .map(|it| count(it).unwrap_or(1))
+        .fold(ignored, u64::saturating_add)
 }
 
 fn client(url: &Url, values: &ConfigValues, headers: HeaderMap) -> Result<Client, String> {

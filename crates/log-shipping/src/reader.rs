@@ -4,7 +4,6 @@ use std::io::{self, Read as _, Seek as _, SeekFrom};
 use std::time::Duration;
 
 use bytes::Bytes;
-use kelson_shim::time_index::Entry;
 
 use crate::queue::{Queue, Watermark};
 use crate::record::{Group, Record, RecordType, now_ms, prefix_length};
@@ -18,6 +17,7 @@ const READ_BYTES: u64 = 256 << 10;
 const BATCH_BYTES: u64 = 512 << 10;
 /// How long an unterminated line waits for its end.
 const PARTIAL_LINE_DELAY: Duration = Duration::from_secs(5);
+const NANOS_PER_MS: u64 = 1_000_000;
 
 #[derive(Debug, Default)]
 pub(crate) struct Batch {
@@ -108,13 +108,21 @@ fn into_groups(stream: &Stream, records: Vec<Record>) -> Vec<Group> {
     groups
 }
 
+/// The time of a window's bytes from an offset on.
+struct Mark {
+    /// Into the window's data.
+    offset: u64,
+    unix_ms: u64,
+    /// The offset in the stream from which the records of this millisecond are numbered.
+    origin: u64,
+}
+
 /// Contiguous bytes of a stream. A line can span segments.
 #[derive(Default)]
 struct Window {
     start: u64,
     data: Vec<u8>,
-    /// With offsets into `data`.
-    times: Vec<Entry>,
+    times: Vec<Mark>,
     /// Whether its last line is complete even without a newline.
     is_closed: bool,
 }
@@ -146,9 +154,15 @@ impl Window {
                     .saturating_sub(1);
                 let entries = (number..).map_while(|it| index.entry(it));
                 let entries = entries.take_while(|it| it.offset < offset + length);
-                window.times.extend(entries.map(|it| Entry {
-                    offset: filled + it.offset.saturating_sub(offset),
-                    ..it
+                window.times.extend(entries.map(|it| {
+                    // A file may continue the last millisecond of the one before it.
+                    let is_rotated = it.offset == 0 && segment.start > 0;
+                    let skipped = if is_rotated { NANOS_PER_MS / 2 } else { 0 };
+                    Mark {
+                        offset: filled + it.offset.saturating_sub(offset),
+                        unix_ms: it.unix_ms,
+                        origin: (segment.start + it.offset).wrapping_sub(skipped),
+                    }
                 }));
             }
             if filled + length == READ_BYTES {
@@ -164,7 +178,7 @@ impl Window {
     /// Up to `limit` records, and the number of bytes that they cover.
     fn split(self, limit: u64) -> (Vec<Record>, u64) {
         let (data, mut times) = (Bytes::from(self.data), self.times.into_iter().peekable());
-        let (mut records, mut at, mut unix_ms) = (Vec::new(), 0, now_ms());
+        let (mut records, mut at, mut unix_ms, mut origin) = (Vec::new(), 0, now_ms(), 0);
         while (records.len() as u64) < limit
             && let Some(rest @ [_, ..]) = data.get(at..)
         {
@@ -179,10 +193,11 @@ impl Window {
                 _ => break,
             };
             while let Some(entry) = times.next_if(|it| it.offset <= at as u64) {
-                unix_ms = entry.unix_ms;
+                (unix_ms, origin) = (entry.unix_ms, entry.origin);
             }
             records.push(Record {
                 unix_ms,
+                sequence: (self.start + at as u64).wrapping_sub(origin) % NANOS_PER_MS,
                 body: data.slice(at..at + length),
                 trace_id: None,
             });

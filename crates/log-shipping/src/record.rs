@@ -68,6 +68,8 @@ impl Labels {
 #[derive(Debug)]
 pub(crate) struct Record {
     pub(crate) unix_ms: u64,
+    /// Below a million. It orders the records of one millisecond, and is the same in each attempt.
+    pub(crate) sequence: u64,
     pub(crate) body: Bytes,
     pub(crate) trace_id: Option<[u8; 16]>,
 }

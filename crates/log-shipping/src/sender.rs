@@ -1,8 +1,8 @@
 //! The loop that moves one sink's records from its queue to its receiver.
 //!
 //! *Flow:* read a batch, send it, and acknowledge what is confirmed. After a failure, rewind and
-//! back off. Batches start with one record and grow with each success. OTLP forbids the retry of
-//! most errors, so an expired token then costs one record per attempt instead of the whole queue.
+//! back off. Batches start with one record and grow with each success, which also isolates a record
+//! that makes the receiver refuse its whole batch.
 //! A failing sink with nothing left to retry sends empty batches, to detect its recovery.
 
 use std::mem::take;
@@ -107,7 +107,8 @@ impl Sender {
             Err(ExportError::BadRecords(message, count)) => {
                 self.discard(&batch, count, &message).await?
             }
-            Err(ExportError::Refused(message)) => {
+            Err(ExportError::Refused(..)) if batch.records > 1 => self.rewind(),
+            Err(ExportError::Refused(message, _)) => {
                 self.discard(&batch, batch.records, &message).await?;
                 self.back_off(&message, None).await;
             }

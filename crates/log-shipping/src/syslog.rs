@@ -33,6 +33,13 @@ enum Transport {
     Udp,
 }
 
+/// How messages on a connection are delimited.
+#[derive(Clone, Copy)]
+enum Framing {
+    Newline,
+    OctetCounting,
+}
+
 struct Connection {
     stream: Box<dyn HttpStream>,
     opened_at: Instant,
@@ -43,6 +50,7 @@ pub(crate) struct Syslog {
     host: String,
     port: u16,
     transport: Transport,
+    framing: Framing,
     formatter: Formatter,
     connection: Option<Connection>,
 }
@@ -60,6 +68,12 @@ impl Syslog {
             "syslog+udp" => (Transport::Udp, 514),
             _ => (Transport::Tcp, 514),
         };
+        // RFC 5425 requires octet counting. Over plain TCP, many receivers know only newlines.
+        let framing = match (values.get("framing"), &transport) {
+            (Some("octet-counting"), _) | (None, Transport::Tls(_)) => Framing::OctetCounting,
+            (Some("newline"), _) | (None, Transport::Tcp | Transport::Udp) => Framing::Newline,
+            (Some(_), _) => return Err("`framing` must be newline or octet-counting".to_owned()),
+        };
         Ok(Self {
             host: url
                 .host_str()
@@ -68,6 +82,7 @@ impl Syslog {
                 .to_owned(),
             port: url.port().unwrap_or(port),
             transport,
+            framing,
             formatter: Formatter::new(values, node)?,
             connection: None,
         })
@@ -88,8 +103,23 @@ impl Syslog {
         result.map_err(|error| self.failure(&error))
     }
 
+    /// Tries each address, for its share of the time.
+    async fn dial(&mut self) -> io::Result<TcpStream> {
+        let addresses = Vec::from_iter(lookup_host((&*self.host, self.port)).await?);
+        let share = CONNECT_TIMEOUT / u32::try_from(addresses.len().max(1)).unwrap_or(u32::MAX);
+        let mut failure = io::Error::from(ErrorKind::HostUnreachable);
+        for address in addresses {
+            match timeout(share, TcpStream::connect(address)).await {
+                Ok(Ok(tcp)) => return Ok(tcp),
+                Ok(Err(error)) => failure = error,
+                Err(elapsed) => failure = elapsed.into(),
+            }
+        }
+        Err(failure)
+    }
+
     async fn connect(&mut self) -> io::Result<Connection> {
-        let tcp = TcpStream::connect((&*self.host, self.port)).await?;
+        let tcp = self.dial().await?;
         tcp.set_nodelay(true)?;
         let stream: Box<dyn HttpStream> = match &self.transport {
             Transport::Tls(tls) => tls.connect(&self.host, Box::new(tcp)).await?,
@@ -108,12 +138,20 @@ impl Syslog {
             None => timeout(CONNECT_TIMEOUT, self.connect()).await??,
         };
         let mut frames = Vec::new();
-        self.formatter.format(groups, |header, body| {
-            // Octet counting, so that no content can start another message.
-            let _ = write!(frames, "{} ", header.len() + body.len());
-            frames.extend_from_slice(header);
-            frames.extend_from_slice(body);
-        });
+        self.formatter
+            .format(groups, |header, body| match self.framing {
+                Framing::OctetCounting => {
+                    let _ = write!(frames, "{} ", header.len() + body.len());
+                    frames.extend_from_slice(header);
+                    frames.extend_from_slice(body);
+                }
+                // No content may start another message, and Fluent Bit also splits at NUL.
+                Framing::Newline => {
+                    let safe = |it: &u8| if matches!(it, b'\n' | 0) { b' ' } else { *it };
+                    frames.extend(header.iter().chain(body).map(safe));
+                    frames.push(b'\n');
+                }
+            });
         // A slow receiver times out only if it makes no progress.
         for chunk in frames.chunks(128 << 10) {
             timeout(EXPORT_TIMEOUT, connection.stream.write_all(chunk)).await??;

@@ -47,7 +47,14 @@ impl Formatter {
             "{} {} {} {} [{SD_ID}",
             self.hostname,
             header_field(labels.application(), 48),
-            header_field(labels.get("task").unwrap_or_default(), 128),
+            // Fluent Bit's parser drops a message whose process ID is not a number.
+            header_field(
+                labels
+                    .get("task")
+                    .unwrap_or_default()
+                    .trim_start_matches("tsk_"),
+                128
+            ),
             labels.get("stream").unwrap_or(labels.record_type.name()),
         );
         let added = self.labels.iter().filter(|it| labels.get(&it.0).is_none());
@@ -84,7 +91,12 @@ impl Formatter {
                     .saturating_sub(header.len())
                     .max(MIN_BODY_BYTES);
                 for record in run {
-                    let mut rest = &*record.body;
+                    // Fluent Bit's parser drops a message without text.
+                    let mut rest: &[u8] = if record.body.is_empty() {
+                        b" "
+                    } else {
+                        &record.body
+                    };
                     while rest.len() > limit {
                         let (part, later) = rest.split_at(prefix_length(rest, limit));
                         emit(header.as_bytes(), part);

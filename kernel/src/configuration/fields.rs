@@ -49,6 +49,7 @@ pub(super) fn public_fields(kind: ConfigKind) -> &'static [&'static str] {
             "labels",
             "buffer",
             "max-message",
+            "framing",
             "ca.pem",
         ],
     }

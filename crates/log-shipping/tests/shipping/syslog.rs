@@ -22,7 +22,7 @@ fn assert_delivers(rsyslog: &Rsyslog, node: &Node, fields: &[(&str, &str)]) {
     let mut message = rsyslog.await_message(forged).unwrap();
     message["time"].take();
     let expected = json!({
-        "priority": 14, "time": null, "hostname": "node_1", "app-name": "web", "procid": "tsk_1",
+        "priority": 14, "time": null, "hostname": "node_1", "app-name": "web", "procid": "1",
         "msgid": "stdout", "msg": forged,
         "data": {"kelson@32473": {
             "type": "tasks", "namespace": "shop", "workload": "web", "task": "tsk_1",
