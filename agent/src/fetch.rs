@@ -103,7 +103,9 @@ impl Launcher {
         }
         if order.template.run.certificate().is_some() {
             report("requesting its certificate".to_owned());
-            self.certificates.provide(order.task).await?;
+            self.certificates
+                .provide(order.task, order.original())
+                .await?;
         }
         if order.is_container() {
             let images = all.iter().filter_map(|it| it.image.clone()).collect();

@@ -85,6 +85,8 @@ pub(crate) struct Launcher {
     pub(crate) cluster: Arc<ClusterConfig>,
     pub(crate) disk_usages: DiskUsages,
     pub(crate) cooldowns: Cooldowns,
+    /// Held while a restore test runs or is removed.
+    pub(crate) restore_test: tokio::sync::Mutex<()>,
     start_permits: Semaphore,
     /// Released only once nothing can write to the data directory any more.
     _lock: DirectoryLock,
@@ -137,6 +139,7 @@ impl Launcher {
                 range: PortRange { first, last },
             },
             restricted_ports: RestrictedPorts::new(config),
+            restore_test: tokio::sync::Mutex::default(),
             start_permits: Semaphore::new(MAX_CONCURRENT_STARTS),
             _lock: lock,
         }
@@ -252,7 +255,7 @@ impl Launcher {
                     .collect(),
                 groups: groups.clone(),
                 logs: self.logs,
-                ports: Some(self.port_guard(order)),
+                ports: order.copy_of.is_none().then(|| self.port_guard(order)),
                 ordered_at: Some(ordered_at.0),
                 has_secrets: !secrets.is_empty(),
                 installed: prepared.installed,
@@ -463,7 +466,9 @@ impl Launcher {
         CertificateFiles::remove(&self.layout, task);
         crate::scratch::release(&self.layout, task);
         log_shipping::finish(&self.cluster.shipper, task);
-        self.retained_logs.retain(&directory, task, order.as_ref());
+        if order.as_ref().is_none_or(|it| it.copy_of.is_none()) {
+            self.retained_logs.retain(&directory, task, order.as_ref());
+        }
         if let Err(error) = remove_tree(&directory)
             && error.kind() != std::io::ErrorKind::NotFound
         {

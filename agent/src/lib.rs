@@ -62,6 +62,7 @@ mod record;
 mod recovery;
 mod reset;
 mod restart;
+mod restore_test;
 mod restricted_ports;
 mod scratch;
 mod secrets;

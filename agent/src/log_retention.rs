@@ -217,6 +217,7 @@ mod tests {
             workload_generation: None,
             task_address: None,
             readiness_port: None,
+            copy_of: None,
             priority: Default::default(),
             restart: None,
             volumes: Vec::new(),

@@ -26,6 +26,9 @@ pub(crate) fn open(layout: &Layout, node: &str) -> Shipper {
 }
 
 pub(crate) fn follow(shipper: &Shipper, layout: &Layout, order: &TaskOrder) {
+    if order.copy_of.is_some() {
+        return;
+    }
     let (task, generation) = (
         order.task.to_string(),
         order.workload_generation.map(|it| it.to_string()),

@@ -80,6 +80,9 @@ pub fn address_of_tasks(data_dir: &std::path::Path) -> Option<String> {
 pub(crate) fn recover(launcher: &Launcher) -> std::io::Result<Vec<RecoveredTask>> {
     let tasks = launcher.layout.tasks();
     fs::create_dir_all(&tasks)?;
+    if let Err(error) = crate::restore_test::remove_leftovers(launcher) {
+        tracing::warn!(%error, "cannot remove an interrupted restore test; the next one will retry");
+    }
     // A hint that only ext4 takes: tasks in separate block groups allocate inodes faster.
     let handle = File::open(&tasks)?;
     let _ = ioctl_getflags(&handle).and_then(|it| ioctl_setflags(&handle, it | IFlags::TOPDIR));

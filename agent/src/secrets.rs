@@ -90,7 +90,7 @@ impl Secrets {
             name: name.to_owned(),
         };
         let request = SecretRequest {
-            task: order.task.0,
+            task: order.original().0,
             name: name.to_owned(),
             recipient: self.key.public(),
         };

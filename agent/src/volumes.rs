@@ -37,6 +37,8 @@ pub(crate) const LABEL: &str = "volume.json";
 const DATA: &str = "data";
 /// The name prefix of a volume that is being deleted.
 const DELETED_PREFIX: &str = ".deleted-";
+/// The IDs from here up are beyond those of any cluster.
+const FIRST_SCRATCH_ID: u64 = u64::MAX << 16;
 /// Maximum number of entries that are visited to describe a volume.
 const MAX_DESCRIBED_ENTRIES: u64 = 100_000;
 
@@ -329,8 +331,22 @@ impl Volumes {
         content_path(&self.volume_path(id)).join(DATA)
     }
 
-    fn volume_path(&self, id: VolumeId) -> PathBuf {
-        self.root.join(id.to_string())
+    /// The directory of a volume, with its label and its `data`.
+    pub(crate) fn volume_path(&self, id: VolumeId) -> PathBuf {
+        match id.0.checked_sub(FIRST_SCRATCH_ID) {
+            Some(number) => self.scratch_root().join(number.to_string()),
+            None => self.root.join(id.to_string()),
+        }
+    }
+
+    /// The directory of a restore test. The volumes in it are in no inventory.
+    pub(crate) fn scratch_root(&self) -> PathBuf {
+        self.root.join(".test")
+    }
+
+    /// The ID of a volume of a restore test.
+    pub(crate) fn scratch_id(number: usize) -> VolumeId {
+        VolumeId(FIRST_SCRATCH_ID.saturating_add(number.try_into().unwrap_or(u64::MAX)))
     }
 
     fn names(&self) -> std::io::Result<BTreeSet<String>> {

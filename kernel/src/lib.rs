@@ -33,7 +33,9 @@ mod storage;
 mod support;
 mod version;
 
-pub use backups::{BackupJob, BackupPlanner, BackupWork, RestoredSeries};
+pub use backups::{
+    BackupJob, BackupPlanner, BackupWork, RestoredSeries, TestJob, TestPart, TestPlan,
+};
 pub use configuration::apply::run_configuration;
 pub use handle::admission::PolicyEvaluator;
 pub use handle::config::{BuiltIn, KernelConfig, MemberIdentity};

@@ -210,6 +210,7 @@ mod tests {
             workload_generation: None,
             task_address: None,
             readiness_port: None,
+            copy_of: None,
             priority: Default::default(),
             restart: None,
             volumes: Vec::new(),

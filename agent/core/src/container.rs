@@ -30,9 +30,13 @@ impl TaskOrder {
         self.is_container() || self.template.is_sandboxed_process() || has_user
     }
 
-    /// A key that is equal for the tasks of one group. A group never spans workloads.
+    /// A key that is equal for the tasks of one group. A group never spans workloads, and the
+    /// copy of a restore test is in none.
     pub fn group(&self) -> Option<String> {
-        let group = self.environment.get(GROUP)?;
+        let group = self
+            .environment
+            .get(GROUP)
+            .filter(|_| self.copy_of.is_none())?;
         Some([&*self.namespace, &self.kind, &self.workload, group].join(" "))
     }
 

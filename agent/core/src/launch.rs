@@ -65,6 +65,21 @@ pub struct TaskOrder {
     /// The permission to restart it in place, which is stored apart because it can be revoked.
     #[serde(skip)]
     pub restart: Option<RestartPolicy>,
+    /// Present for the copy of a task in a restore test, which has no network.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub copy_of: Option<CopyOf>,
+}
+
+/// The original of a restore test's copy.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct CopyOf {
+    /// Its ID.
+    pub task: TaskId,
+    /// The address of its node, which the copy has on its loopback interface.
+    pub address: core::net::Ipv4Addr,
+    /// Whether it is a process without a sandbox, whose programs may be anywhere on the node.
+    pub uses_host_programs: bool,
 }
 
 /// A volume assigned to a task.
@@ -301,6 +316,11 @@ impl TaskOrder {
         })
     }
 
+    /// The task under which the kernel knows its secrets and its certificate.
+    pub fn original(&self) -> TaskId {
+        self.copy_of.map_or(self.task, |it| it.task)
+    }
+
     /// The TCP check of [`Self::readiness_port`].
     pub fn default_readiness(&self) -> Option<Probe> {
         let port = *self.ports.get(self.readiness_port.as_ref()?)?;
@@ -499,6 +519,7 @@ mod tests {
             workload_generation: None,
             task_address: None,
             readiness_port: None,
+            copy_of: None,
             priority: Default::default(),
             restart: None,
             volumes: vec![VolumeOrder {

@@ -31,8 +31,8 @@ pub use environment::{
 };
 pub use health_state::{ProbeCheckpoint, ProbeSchedule, ProbeTiming};
 pub use launch::{
-    FileContent, HookAction, LaunchError, LaunchPlan, PlannedFile, PlannedVolume, Probe, ProbeKind,
-    TaskOrder, VolumeOrder,
+    CopyOf, FileContent, HookAction, LaunchError, LaunchPlan, PlannedFile, PlannedVolume, Probe,
+    ProbeKind, TaskOrder, VolumeOrder,
 };
 pub use mailbox::{Mailbox, MessageError, OutgoingMessages};
 pub use redaction::redact;

@@ -147,7 +147,7 @@ fn execute() -> Result<Option<WaitStatus>, String> {
         .map_err(|error| format!("cannot set up its standard streams: {error}"))?;
     let of_process = order.task.as_deref().filter(|_| order.container.is_none());
     let spec = of_process.map(Spec::read).transpose()?.unwrap_or_default();
-    if let Some(task) = of_process.filter(|_| !spec.resolver.is_empty()) {
+    if let Some(task) = of_process.filter(|_| spec.has_process_namespaces()) {
         crate::resolver::join(task, &spec)
             .map_err(|error| format!("cannot enter the task's namespaces: {error}"))?;
     }

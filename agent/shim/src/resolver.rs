@@ -2,7 +2,7 @@
 //!
 //! The shim mounts it in its own mount namespace, which init steps and the main program inherit,
 //! and which checks and `kelson exec` join. Under a rootless agent, the same holds for a user
-//! namespace and a network namespace.
+//! namespace and a network namespace. The copy of a restore test has those without a resolver.
 
 use std::fs::File;
 use std::io;
@@ -25,6 +25,8 @@ pub(crate) fn hold(spec: &Spec) -> io::Result<Vec<OwnedFd>> {
     attach(clone_sources(spec)?)?;
     if let Some(network) = open_network(Path::new("."), spec)? {
         move_into_link_name_space(network.as_fd(), None)?;
+    }
+    if spec.namespaces.contains(&Handle::User) {
         // The task reads secrets through the shim's descriptors, which needs equal capabilities.
         let none = CapabilitySet::empty();
         set_capabilities(

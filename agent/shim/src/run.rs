@@ -115,10 +115,11 @@ fn supervise(directory: &Path) -> Result<(), ShimError> {
         .then(|| namespaces::hold(&spec.namespaces))
         .transpose()
         .map_err(io("the container's namespaces"))?;
-    let _resolver = (!spec.resolver.is_empty())
+    let _resolver = spec
+        .has_process_namespaces()
         .then(|| resolver::hold(&spec))
         .transpose()
-        .map_err(io("the namespaces for `run.dns: cluster`"))?;
+        .map_err(io("the namespaces of the process"))?;
     let _secrets = match spec.has_secrets.then(|| secrets::hold(&spec)).transpose() {
         Ok(held) => held,
         Err(reason) => return finish(unstarted(&reason), &spec, &termination),

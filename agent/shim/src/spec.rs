@@ -148,6 +148,12 @@ impl Spec {
         step.map_or(&self.main, |step| &step.run)
     }
 
+    /// Whether it is a process whose shim has namespaces of its own: for cluster DNS, or to cut it
+    /// off from the network.
+    pub(crate) fn has_process_namespaces(&self) -> bool {
+        !self.resolver.is_empty() || self.main.container.is_none() && !self.namespaces.is_empty()
+    }
+
     /// What the task's status shows while the main program runs.
     pub fn warning(&self) -> Option<String> {
         let of_container = || self.main.container.as_ref()?.warning.clone();

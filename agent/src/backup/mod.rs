@@ -11,5 +11,7 @@ mod task_user;
 
 pub(crate) use commands::resume_interrupted;
 pub(crate) use jobs::serve;
+pub(crate) use load::{await_server, load_dump};
 pub(crate) use restore::restore;
 pub(crate) use restore_commands::run_restore_commands;
+pub(crate) use task_user::restrict;

@@ -13,7 +13,7 @@ use crate::shim_binary;
 struct TaskUser(Account);
 
 /// Applies the agent's task user, if it has one.
-pub(super) fn restrict(mut access: Access, task_user: Option<&Account>) -> Access {
+pub(crate) fn restrict(mut access: Access, task_user: Option<&Account>) -> Access {
     if let Some(account) = task_user {
         access.user = Some(Arc::new(TaskUser(account.clone())));
     }

@@ -41,10 +41,11 @@ impl Certificates {
     }
 
     /// Makes sure that a task has a valid certificate. That of its previous run needs no kernel.
+    /// It has the names of `original`, which differs only for the copy of a restore test.
     ///
     /// # Errors
     /// A human-readable message.
-    pub(crate) async fn provide(&self, task: TaskId) -> Result<(), String> {
+    pub(crate) async fn provide(&self, task: TaskId, original: TaskId) -> Result<(), String> {
         let layout = self.layout.clone();
         let installed = blocking(move || {
             Ok(CertificateFiles::open(&layout, task).and_then(|it| it.installed()))
@@ -57,7 +58,7 @@ impl Certificates {
         let (mut backoff, deadline) = (retry_backoff(), Instant::now() + FIRST_TIMEOUT);
         loop {
             let in_flight = self.in_flight.read().await;
-            match request(self.channel.clone(), task, &key).await {
+            match request(self.channel.clone(), original, &key).await {
                 Ok(issued) => {
                     let layout = self.layout.clone();
                     let installed = blocking(move || {

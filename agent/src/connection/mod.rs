@@ -17,4 +17,5 @@ mod usage;
 
 pub(crate) use backoff::retry_backoff;
 pub(crate) use channel::channel;
+pub(crate) use orders::read_run;
 pub(crate) use session::{AssignmentProgress, SessionContext, run_connection};

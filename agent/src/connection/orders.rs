@@ -86,7 +86,8 @@ fn fill_shared_fields(spec: v1::TaskSpec, previous: &mut Option<v1::TaskSpec>) -
     }
 }
 
-fn read_run(task: TaskId, generation: u64, spec: v1::TaskSpec) -> Order {
+/// Decodes the order to run a task.
+pub(crate) fn read_run(task: TaskId, generation: u64, spec: v1::TaskSpec) -> Order {
     let mut template: TaskTemplate = match serde_json::from_str(&spec.template_json) {
         Ok(template) => template,
         Err(error) => {
@@ -137,6 +138,7 @@ fn read_run(task: TaskId, generation: u64, spec: v1::TaskSpec) -> Order {
         task_address: spec.task_address.parse().ok(),
         priority: spec.priority.try_into().unwrap_or_default(),
         readiness_port: spec.readiness_port,
+        copy_of: None,
         restart: spec.restart.map(Into::into),
         volumes,
     }))

@@ -4,6 +4,7 @@
 //! streams cannot use up the agent's limit.
 
 use std::collections::HashMap;
+use std::sync::Arc;
 
 use kelson_images::Store;
 use kelson_model::id::TaskId;
@@ -14,6 +15,7 @@ use tokio::sync::{mpsc, oneshot};
 use tokio::task::{Id, JoinSet};
 
 use super::{exec, flows, port_forward, prefetch, telemetry, usage};
+use crate::launch::Launcher;
 use crate::layout::Layout;
 use crate::pressure::DiskUsages;
 use crate::supervisor::SupervisorEvent;
@@ -130,13 +132,12 @@ async fn serve(
         }
         Request::VolumeTransfer(_) => crate::transfer::serve(supervisor, stream).await,
         Request::Backup(request) => {
-            let (reply, launcher) = oneshot::channel();
-            let sent = supervisor.send(SupervisorEvent::Launcher(reply)).await;
-            sent.map_err(StreamError::unavailable)?;
-            let launcher = launcher.await.map_err(StreamError::unavailable)?;
+            let launcher = launcher_of(supervisor).await?;
             crate::backup::serve(layout, launcher.task_user.as_ref(), request, stream).await
         }
-        Request::BackupTest(_) => Err(StreamError::unsupported("the agent cannot test backups")),
+        Request::BackupTest(request) => {
+            crate::restore_test::serve(launcher_of(supervisor).await?, request, stream).await
+        }
         Request::Exec(request) => exec::serve(layout, request, stream).await,
         Request::Flows(_) => flows::serve(layout, stream).await,
         Request::Forward(request) => port_forward::serve(layout, request, stream).await,
@@ -144,4 +145,13 @@ async fn serve(
         Request::Telemetry(request) => telemetry::serve(layout, request, stream).await,
         Request::Usage(request) => usage::serve(layout, disk_usages, request, stream).await,
     }
+}
+
+async fn launcher_of(
+    supervisor: &mpsc::Sender<SupervisorEvent>,
+) -> Result<Arc<Launcher>, StreamError> {
+    let (reply, launcher) = oneshot::channel();
+    let sent = supervisor.send(SupervisorEvent::Launcher(reply)).await;
+    sent.map_err(StreamError::unavailable)?;
+    launcher.await.map_err(StreamError::unavailable)
 }

@@ -33,13 +33,14 @@ const RESOLV_CONF: &str = "/etc/resolv.conf";
 /// cluster DNS, since that agent can change nothing in the host's.
 pub(crate) fn has_network_namespace(order: &TaskOrder) -> bool {
     match order.is_container() {
+        _ if order.copy_of.is_some() => true,
         true => order.has_private_network(),
         false => is_wanted(order) && !geteuid().is_root(),
     }
 }
 
 fn is_wanted(order: &TaskOrder) -> bool {
-    order.template.dns_of(&order.template.run) == DnsMode::Cluster
+    order.copy_of.is_none() && order.template.dns_of(&order.template.run) == DnsMode::Cluster
 }
 
 /// The tasks of both drivers that use cluster DNS. Its methods block.

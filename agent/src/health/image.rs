@@ -1,15 +1,35 @@
 //! Turns an image's HEALTHCHECK into a probe.
 
-use kelson_agent_core::{Probe, ProbeKind, ProbeTiming};
+use kelson_agent_core::{LaunchPlan, Probe, ProbeKind, ProbeTiming, TaskOrder};
 use kelson_images::Image;
 use kelson_model::quantity::Millis;
 use kelson_model::template::Check;
 
+use crate::layout::Layout;
+use crate::restart::read_images;
+
 /// Docker's default interval and timeout.
 const DEFAULT_PERIOD: Millis = Millis(30_000);
 
+/// Completes a plan with the checks of the image, if it is pulled, or else with the default one.
+pub(crate) fn add_image_checks(layout: &Layout, order: &TaskOrder, plan: &mut LaunchPlan) {
+    let template = &order.template;
+    for (check, probe) in [
+        (&template.health, &mut plan.health),
+        (&template.readiness, &mut plan.readiness),
+    ] {
+        if let Some(check) = check.as_ref().filter(|it| it.image) {
+            let images = read_images(&layout.task(order.task));
+            *probe = images.last().and_then(|it| image_probe(check, it));
+        }
+    }
+    if plan.health.is_none() && plan.readiness.is_none() {
+        plan.readiness = order.default_readiness();
+    }
+}
+
 /// The probe of a check with `image: true`; `None` if the image has no HEALTHCHECK.
-pub(crate) fn image_probe(check: &Check, image: &Image) -> Option<Probe> {
+fn image_probe(check: &Check, image: &Image) -> Option<Probe> {
     let own = image.config.healthcheck.as_ref()?;
     let mut command = own.command().into_iter();
     let kind = ProbeKind::Command {

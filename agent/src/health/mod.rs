@@ -13,7 +13,7 @@ mod status_line;
 
 pub(crate) use command::run_with_streams;
 pub(crate) use dialer::Dialer;
-pub(crate) use image::image_probe;
+pub(crate) use image::add_image_checks;
 pub use once::probe_once;
 pub(crate) use prober::Prober;
 pub(crate) use role::{RoleResult, check_role};

@@ -1,5 +1,6 @@
 //! Runs probes with bounded concurrency, each within its check's timeout.
 
+use std::net::Ipv4Addr;
 use std::sync::OnceLock;
 use std::time::Duration;
 
@@ -28,6 +29,8 @@ pub(crate) struct Prober {
     address: String,
     permits: Semaphore,
     netns: OnceLock<Option<Netns>>,
+    /// The namespace of a task that has no network, in which all connections are made.
+    offline: Option<Netns>,
 }
 
 impl Prober {
@@ -36,11 +39,26 @@ impl Prober {
             layout,
             address,
             netns: OnceLock::new(),
+            offline: None,
             permits: Semaphore::new(MAX_CONCURRENT_PROBES),
         }
     }
 
+    /// A prober for the one task that has `address` in this namespace.
+    pub(crate) fn inside(layout: Layout, address: String, netns: Netns) -> Self {
+        Self {
+            offline: Some(netns),
+            ..Self::new(layout, address)
+        }
+    }
+
     fn dialer(&self, task: TaskId, port: u16, is_relayed: bool) -> Dialer {
+        if let Some(netns) = &self.offline {
+            let address = self.address.parse().unwrap_or(Ipv4Addr::LOCALHOST);
+            let bound =
+                TaskAccess::open(&self.layout, task).map_or(port, |it| it.port_behind(port));
+            return Dialer::Inside(netns.clone(), (address, bound).into());
+        }
         let inside = || {
             let netns = self
                 .netns

@@ -8,8 +8,7 @@ use kelson_model::quantity::Millis;
 
 use super::Supervisor;
 use crate::driver::has_network_namespace;
-use crate::health::image_probe;
-use crate::restart::read_images;
+use crate::health::add_image_checks;
 
 impl Supervisor {
     pub(super) fn run_hook(&mut self, task: TaskId, which: HookKind, timeout: Millis) {
@@ -48,19 +47,7 @@ impl Supervisor {
         order: &TaskOrder,
         mut plan: LaunchPlan,
     ) -> Arc<LaunchPlan> {
-        let template = &order.template;
-        for (check, probe) in [
-            (&template.health, &mut plan.health),
-            (&template.readiness, &mut plan.readiness),
-        ] {
-            if let Some(check) = check.as_ref().filter(|it| it.image) {
-                let images = read_images(&self.launcher.layout.task(order.task));
-                *probe = images.last().and_then(|it| image_probe(check, it));
-            }
-        }
-        if plan.health.is_none() && plan.readiness.is_none() {
-            plan.readiness = order.default_readiness();
-        }
+        add_image_checks(&self.launcher.layout, order, &mut plan);
         Arc::new(plan)
     }
 

@@ -71,6 +71,13 @@ impl std::fmt::Debug for crate::v1::PrefetchRequest {
     }
 }
 
+/// Leaves out the secrets of the stores.
+impl std::fmt::Debug for crate::v1::BackupTestRequest {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("BackupTestRequest").finish_non_exhaustive()
+    }
+}
+
 type Outcome = Result<(), StreamError>;
 type Queued = (StreamFrame, Option<OwnedSemaphorePermit>);
 

@@ -44,7 +44,7 @@ pub(super) async fn back_up(
     repository.verify(summary).await
 }
 
-fn path_of(file: &File) -> String {
+pub(super) fn path_of(file: &File) -> String {
     format!("/proc/self/fd/{}", file.as_raw_fd())
 }
 

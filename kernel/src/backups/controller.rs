@@ -12,12 +12,13 @@ use kelson_restic::Progress;
 use kelson_state::Reply;
 use kelson_state::command::Command;
 use tokio::sync::watch;
-use tokio::task::JoinSet;
+use tokio::task::{AbortHandle, Id, JoinSet};
 use tokio::time::{Instant, timeout};
 use tracing::warn;
 
-use super::jobs;
 use super::planner::BackupPlanner;
+use super::test_planner::TestJob;
+use super::{jobs, test_jobs};
 use crate::handle::leader_term::{LeaderLoopResult, LeaderTerm};
 use crate::handle::throttled_watch::ThrottledWatch;
 
@@ -29,6 +30,7 @@ pub(crate) async fn run_backups(leader: LeaderTerm) -> LeaderLoopResult {
     let mut states = ThrottledWatch::new(leader.watch());
     let mut planner = BackupPlanner::new(&states.latest());
     let (mut tasks, mut running, mut reported) = (JoinSet::new(), HashMap::new(), Instant::now());
+    let (mut tests, mut testing) = (JoinSet::new(), HashMap::<Id, (TestJob, AbortHandle)>::new());
     while !states.has_stopped() {
         let state = states.latest();
         if state.cluster_version >= BACKUPS_SINCE {
@@ -43,6 +45,19 @@ pub(crate) async fn run_backups(leader: LeaderTerm) -> LeaderLoopResult {
                 let (kernel, own) = (leader.kernel().clone(), job.clone());
                 let task = tasks.spawn(async move { jobs::run(&kernel, &own, &sender).await });
                 running.insert(task.id(), (job, progress, task));
+            }
+            testing.retain(|_, (job, task)| {
+                let Some(why) = planner.preempts_test(&state, job) else {
+                    return true;
+                };
+                task.abort();
+                planner.finish_test(job, Err(why), leader.wall());
+                false
+            });
+            for job in planner.plan_tests(&state, leader.wall()) {
+                let (kernel, own) = (leader.kernel().clone(), job.clone());
+                let task = tests.spawn(async move { test_jobs::run(&kernel, &own).await });
+                testing.insert(task.id(), (job, task));
             }
         }
         if reported.elapsed() >= PROGRESS_INTERVAL {
@@ -72,6 +87,16 @@ pub(crate) async fn run_backups(leader: LeaderTerm) -> LeaderLoopResult {
             biased;
             Some(ended) = tasks.join_next_with_id() => {
                 ended.unwrap_or_else(|error| (error.id(), Err(error.to_string())))
+            }
+            Some(ended) = tests.join_next_with_id() => {
+                let (id, outcome) = ended.unwrap_or_else(|it| (it.id(), Err(it.to_string())));
+                if let Some((job, _)) = testing.remove(&id) {
+                    if let Err(error) = &outcome {
+                        warn!(object = %job.object, error, "a restore test was interrupted");
+                    }
+                    planner.finish_test(&job, outcome, leader.wall());
+                }
+                continue;
             }
             _ = timeout(INTERVAL, changed) => continue,
         };

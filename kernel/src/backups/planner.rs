@@ -2,7 +2,7 @@
 //!
 //! *Guarantees*: a repository has one job at a time. A due backup is retried until it succeeds, and
 //! missed ones collapse into one. Retention runs only after a verified backup of its series, and
-//! never during a restore or on a repository that failed its scrub.
+//! never during a restore or its test, or on a repository that failed its scrub.
 
 mod units;
 
@@ -26,6 +26,7 @@ use kelson_state::{BackupTarget, State};
 use super::jobs::choose_source;
 use super::repositories::{agents_for, store_key};
 use super::restored::{RestoredSeries, Restores, completed_restores};
+use super::test_planner::{self, Tests};
 
 const MINUTE: u64 = 60_000;
 const HOUR: u64 = 60 * MINUTE;
@@ -126,8 +127,9 @@ struct Retry {
 /// The leader's view of backups, which is ahead of the log until [`Self::changes`] are committed.
 #[derive(Default)]
 pub struct BackupPlanner {
-    records: BTreeMap<ObjectKey, BackupRecord>,
-    running: Vec<BackupJob>,
+    pub(super) records: BTreeMap<ObjectKey, BackupRecord>,
+    pub(super) tests: Tests,
+    pub(super) running: Vec<BackupJob>,
     retries: BTreeMap<(ObjectKey, Subject), Retry>,
     /// The settings with which each repository was last opened.
     probed: BTreeMap<ObjectKey, Settings>,
@@ -147,14 +149,9 @@ impl BackupPlanner {
         for record in records.values_mut() {
             let all = record.series.clone().into_iter();
             record.series = all
-                .map(|(name, it)| {
-                    (
-                        name,
-                        BackupStatus {
-                            running: None,
-                            ..it
-                        },
-                    )
+                .map(|(name, mut it)| {
+                    (it.running, it.test.running) = (None, None);
+                    (name, it)
                 })
                 .collect();
         }
@@ -216,6 +213,7 @@ impl BackupPlanner {
         let known = std::mem::take(&mut record.series);
         for (name, target) in state.backup_targets(owner) {
             let mut status = refreshed(state, known.get(&name), (owner, &name), &target, now);
+            test_planner::refresh(state, &mut status, (&target, restores), now);
             if target.volumes.iter().any(|it| state.is_backup_held(it)) && status.paused.is_none() {
                 status.paused = Some("it is being moved or restored".to_owned());
             }
@@ -297,7 +295,9 @@ impl BackupPlanner {
             };
             self.expiring.remove(owner);
         }
-        let may_delete = !spec.read_only && !state.is_restoring_from(&owner.namespace);
+        let may_delete = !spec.read_only
+            && !state.is_restoring_from(&owner.namespace)
+            && !self.tests.reads(owner);
         // The settings may have changed since the backup, and the current ones decide.
         let keep = |it: &Series| {
             let spec = state.backup_spec(&it.object, &it.volume);
@@ -497,7 +497,8 @@ impl BackupPlanner {
             // Otherwise a request could count as answered before all of its series are recorded.
             series.sort_by_key(|it| it.1.as_ref().map_or(Index(u64::MAX), |it| it.served));
             series.truncate(SERIES_PER_ENTRY);
-            let is_request_void = own.series.is_empty() && stored.requested != Index(0);
+            let is_request_void =
+                own.series.is_empty() && stored.requested.max(stored.test_requested) != Index(0);
             if !series.is_empty() || stored.repository != own.repository || is_request_void {
                 commands.push(RecordBackups {
                     object: owner.clone(),
@@ -536,7 +537,7 @@ fn settings(state: &State, owner: &ObjectKey, store: &str) -> Settings {
     })
 }
 
-fn next_after(schedule: &str, time: WallTime) -> Option<WallTime> {
+pub(super) fn next_after(schedule: &str, time: WallTime) -> Option<WallTime> {
     schedule.parse::<Schedule>().ok()?.after(time)
 }
 

@@ -25,6 +25,15 @@ pub(super) fn read(state: &State) -> Registry {
         "Duration of the last verified backup",
     );
     let size = gauge("backup_last_size_bytes", "Size of the last verified backup");
+    let restored = gauge(
+        "backup_last_restore_timestamp_seconds",
+        "End of the last successful restore or restore test; 0 without one",
+    );
+    let test_failed = gauge("backup_test_failed", "Whether the last restore test failed");
+    let test_late = gauge(
+        "backup_test_late",
+        "Whether a restore test has waited for too long",
+    );
     let store_failed = gauge(
         "backup_store_failed",
         "Whether a repository cannot be opened or maintained",
@@ -52,6 +61,14 @@ pub(super) fn read(state: &State) -> Registry {
             late.get_or_create(&labels).set(status.late.into());
             time.get_or_create(&labels)
                 .set(status.last.as_ref().map_or(0, |it| it.time.0 / 1000));
+            let test = &status.test;
+            restored
+                .get_or_create(&labels)
+                .set(test.last.as_ref().map_or(0, |it| it.time.0 / 1000));
+            test_failed
+                .get_or_create(&labels)
+                .set(test.error.is_some().into());
+            test_late.get_or_create(&labels).set(test.late.into());
             if let Some(last) = &status.last {
                 duration
                     .get_or_create(&labels)

@@ -27,6 +27,7 @@ mod writer;
 pub(crate) use dispatch::run_dispatch;
 pub(crate) use heartbeat_queue::SessionChange;
 pub(crate) use log_streams::{LogEvent, LogFailure, WINDOW};
+pub(crate) use pages::task_spec;
 pub(crate) use registry::{CloseReason, LeaseNotices, Outbox, Session, SessionId, Sessions};
 pub(crate) use templates::MAX_INLINE_BYTES;
 pub(crate) use writer::{kernel_message, run_writer};

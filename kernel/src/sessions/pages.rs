@@ -218,6 +218,20 @@ impl AssignmentPages {
     }
 }
 
+/// The order that a task's agent has for it, if the task is to run. May block on the disk.
+pub(crate) fn task_spec(
+    state: State,
+    id: TaskId,
+    templates: TemplateEncoder,
+) -> Option<v1::TaskSpec> {
+    let agent = state.tasks.get(id)?.agent();
+    let mut pages = AssignmentPages::new(state, agent, [], (Index(0), Index(0)), templates);
+    match pages.assign(id, &mut None).0.order? {
+        Wire::Run(spec) => Some(spec),
+        Wire::Stop(_) | Wire::Forget(_) | Wire::Keep(_) => None,
+    }
+}
+
 /// The maximum of `stop.drain`.
 const AUTOSCALE_DRAIN_MILLIS: u64 = 3_600_000;
 

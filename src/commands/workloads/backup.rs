@@ -1,4 +1,4 @@
-//! `kelson backup`: takes and lists backups, and shows their status.
+//! `kelson backup`: takes, lists and tests backups, and shows their status.
 
 use std::time::Duration;
 
@@ -6,6 +6,7 @@ use anyhow::Result;
 use clap::{Args, Subcommand};
 use kelson_api_client::Client;
 use kelson_model::backup_status::{BackupList, BackupStatus, CreateBackup};
+use kelson_model::backup_test::{BackupTestStatus, RestoreResult, TestBackup};
 use kelson_model::id::Index;
 use kelson_model::object::{Namespace, ObjectKey};
 use kelson_model::quantity::Millis;
@@ -60,11 +61,49 @@ enum BackupAction {
     },
     /// Preview, or with --yes start, a restore into new volumes
     Restore(super::backup_restore::Restore),
-    /// Show the last and next backup of each volume; exit 1 if one has failed or is late
+    /// Restore the newest backups to scratch space, and start an isolated copy of the task on them
+    Test {
+        /// A workload, Volume or Cluster that has a backup: NAME or KIND/NAME
+        object: Target,
+        /// Wait for the result; exit 1 if the test fails or cannot run
+        #[arg(long)]
+        wait: bool,
+    },
+    /// Show each volume's last and next backup and last restore; exit 1 if one failed or is late
     Status {
         /// Only those of NAME or KIND/NAME
         object: Option<Target>,
     },
+}
+
+/// What a request asks of the leader.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Work {
+    Backup,
+    Test,
+}
+
+impl Work {
+    fn name(self) -> &'static str {
+        match self {
+            Self::Backup => "backup",
+            Self::Test => "restore test",
+        }
+    }
+
+    fn served(self, row: &BackupStatus) -> Index {
+        match self {
+            Self::Backup => row.served,
+            Self::Test => row.test.served,
+        }
+    }
+
+    fn progress(self, row: &BackupStatus) -> Option<String> {
+        match self {
+            Self::Backup => Some(format!("Backing up {}: {}", row.subject(), row.running?)),
+            Self::Test => (row.test.running).map(|_| format!("Testing {}", row.subject())),
+        }
+    }
 }
 
 pub(crate) async fn run(arguments: &Backup, context: &Context) -> Result<Exit> {
@@ -76,7 +115,12 @@ pub(crate) async fn run(arguments: &Backup, context: &Context) -> Result<Exit> {
             .is_none_or(|it| it.matches(&key.kind, &key.name))
     };
     match &arguments.verb {
-        BackupAction::Create { object, wait } => create(&client, context, object, *wait).await,
+        BackupAction::Create { object, wait } => {
+            request(&client, context, (Work::Backup, object), *wait).await
+        }
+        BackupAction::Test { object, wait } => {
+            request(&client, context, (Work::Test, object), *wait).await
+        }
         BackupAction::Accept { store } => super::backup_accept::run(&client, context, store).await,
         BackupAction::List { object, store } => {
             let mut query = scope(limit.as_ref());
@@ -103,7 +147,7 @@ pub(crate) async fn run(arguments: &Backup, context: &Context) -> Result<Exit> {
                     "nothing is backed up here; set `backup` on a volume, or pass -A for all namespaces",
                 );
             }
-            show(context, rows, false)
+            show(context, rows, None)
         }
     }
 }
@@ -117,7 +161,12 @@ pub(crate) async fn statuses(
     Ok(list.items)
 }
 
-async fn create(client: &Client, context: &Context, object: &Target, wait: bool) -> Result<Exit> {
+async fn request(
+    client: &Client,
+    context: &Context,
+    (work, object): (Work, &Target),
+    wait: bool,
+) -> Result<Exit> {
     // A Volume often has the name of its workload, so the one with backups takes precedence.
     let known = statuses(client, context.namespace_filter()?.as_ref()).await?;
     let owners = std::collections::BTreeSet::from_iter(known.into_iter().map(|it| it.object));
@@ -125,25 +174,40 @@ async fn create(client: &Client, context: &Context, object: &Target, wait: bool)
         Some(key) => key,
         None => object.find_workload(client, context).await?,
     };
-    let request = Request::CreateBackup(CreateBackup {
-        object: key.clone(),
-    });
+    let object = key.clone();
+    let request = match work {
+        Work::Backup => Request::CreateBackup(CreateBackup { object }),
+        Work::Test => Request::TestBackup(TestBackup { object }),
+    };
     let index = client.submit(request).await?.index;
     if wait {
-        return show(context, answered(client, &key, index).await?, true);
+        return show(
+            context,
+            answered(client, &key, (work, index)).await?,
+            Some(work),
+        );
     }
     print(
         context.format(),
         &json!({"object": key, "index": index}),
-        |_| format!("requested a backup of {key}; see `kelson backup status`\n"),
+        |_| {
+            format!(
+                "requested a {} of {key}; see `kelson backup status`\n",
+                work.name()
+            )
+        },
     )?;
     Ok(Exit::Success)
 }
 
 /// Waits until each series of an object has answered a request.
-async fn answered(client: &Client, key: &ObjectKey, request: Index) -> Result<Vec<BackupStatus>> {
+async fn answered(
+    client: &Client,
+    key: &ObjectKey,
+    (work, request): (Work, Index),
+) -> Result<Vec<BackupStatus>> {
     let (progress, begun) = (
-        Progress::start("Waiting for the backup to start"),
+        Progress::start(&format!("Waiting for the {} to start", work.name())),
         Instant::now(),
     );
     let mut seen = begun;
@@ -154,7 +218,10 @@ async fn answered(client: &Client, key: &ObjectKey, request: Index) -> Result<Ve
                 // Its own dependencies have answered the request before it.
                 let prefix = format!("{}-", key.name);
                 rows.retain(|it| {
-                    it.object == *key || it.object.name.starts_with(&prefix) && it.served >= request
+                    it.object == *key
+                        || work == Work::Backup
+                            && it.object.name.starts_with(&prefix)
+                            && it.served >= request
                 });
                 match rows.iter().all(|it| it.object != *key) {
                     true => Err(Failure::new(
@@ -166,11 +233,11 @@ async fn answered(client: &Client, key: &ObjectKey, request: Index) -> Result<Ve
                 }
             });
         match found {
-            Ok(rows) if rows.iter().all(|it| it.served >= request) => return Ok(rows),
+            Ok(rows) if rows.iter().all(|it| work.served(it) >= request) => return Ok(rows),
             Ok(rows) => {
                 seen = Instant::now();
-                if let Some((row, done)) = rows.iter().find_map(|it| Some((it, it.running?))) {
-                    progress.set(sanitize(&format!("Backing up {}: {done}", row.subject())));
+                if let Some(text) = rows.iter().find_map(|it| work.progress(it)) {
+                    progress.set(sanitize(&text));
                 }
             }
             Err(error) if seen.elapsed() > PATIENCE => return Err(error),
@@ -180,9 +247,15 @@ async fn answered(client: &Client, key: &ObjectKey, request: Index) -> Result<Ve
     }
 }
 
-fn show(context: &Context, rows: Vec<BackupStatus>, is_result: bool) -> Result<Exit> {
+/// Prints statuses, and fails on the problems of the work that was awaited, or else on any.
+fn show(context: &Context, rows: Vec<BackupStatus>, awaited: Option<Work>) -> Result<Exit> {
+    let is_result = awaited.is_some();
+    let about = |work| {
+        rows.iter()
+            .filter(move |_| awaited.is_none_or(|it| it == work))
+    };
     let is_any_active = rows.iter().any(|it| it.paused.is_none());
-    let problems = Vec::from_iter(rows.iter().filter_map(|row| {
+    let mut problems = Vec::from_iter(about(Work::Backup).filter_map(|row| {
         let what = match (&row.paused, &row.error) {
             // The table shows the volumes that remain after a scale-down.
             (Some(why), _) if is_any_active && why == BackupStatus::WITHOUT_TASK => return None,
@@ -197,10 +270,35 @@ fn show(context: &Context, rows: Vec<BackupStatus>, is_result: bool) -> Result<E
             row.subject()
         ))
     }));
+    let mut notes = Vec::new();
+    for row in about(Work::Test) {
+        let (test, subject) = (&row.test, row.subject());
+        let say = |what: String| format!("{}: the restore test of {subject} {what}", row.object);
+        match (&test.waiting, &test.error, &test.last) {
+            _ if is_result && row.last.is_none() => {
+                notes.push(say("was skipped: it has no backup".to_owned()))
+            }
+            (Some(why), ..) if is_result || test.late => {
+                problems.push(say(format!("has not run: {why}")))
+            }
+            (_, Some(error), _) => problems.push(say(format!("failed: {error}"))),
+            (Some(why), ..) => notes.push(say(format!("waits: {why}"))),
+            (None, None, last) => notes.extend(last.as_ref().and_then(|it| {
+                let what = match it.result {
+                    RestoreResult::FilesOnly => "restored only the files",
+                    RestoreResult::Passed | RestoreResult::Restored => "passed",
+                };
+                Some(say(format!("{what}: {}", it.note.as_ref()?)))
+            })),
+        }
+    }
     let list = List::new("BackupStatusList", rows);
     print(context.format(), &list, |_| {
         status_table(&list.items, context.palette())
     })?;
+    for note in notes {
+        eprint_line(&sanitize(&note));
+    }
     Ok(report(&problems))
 }
 
@@ -219,6 +317,22 @@ fn volume_cell(name: &str) -> Cell {
     Cell::optional(Some(name).filter(|it| !it.is_empty()))
 }
 
+/// The age of the last successful restore, and what is newer than that.
+fn restore_cell(test: &BackupTestStatus) -> Cell {
+    let last = test.last.as_ref();
+    let age = last.map_or("never".to_owned(), |it| age(&it.time.to_string(), now()));
+    match last.map(|it| it.result) {
+        _ if test.running.is_some() => Cell::plain(format!("{age} (testing)")),
+        _ if test.error.is_some() => Cell::new(format!("{age} (test failed)"), Tint::Bad),
+        _ if test.late => Cell::new(format!("{age} (test late)"), Tint::Bad),
+        Some(result @ RestoreResult::FilesOnly) => {
+            Cell::new(format!("{age} ({})", result.label()), Tint::Warn)
+        }
+        Some(result) => Cell::plain(format!("{age} ({})", result.label())),
+        None => Cell::plain(age),
+    }
+}
+
 fn status_table(rows: &[BackupStatus], palette: Palette) -> String {
     let mut table = Table::new([
         "NAMESPACE",
@@ -231,6 +345,7 @@ fn status_table(rows: &[BackupStatus], palette: Palette) -> String {
         "METHOD",
         "SIZE",
         "NEXT",
+        "RESTORED",
         "STATE",
     ]);
     for row in rows {
@@ -258,6 +373,7 @@ fn status_table(rows: &[BackupStatus], palette: Palette) -> String {
             Cell::optional(last.map(|it| it.method.as_str())),
             Cell::optional(last.map(|it| it.size.humanize())),
             Cell::optional(next),
+            restore_cell(&row.test),
             state,
         ]);
     }

@@ -15,7 +15,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use kelson_agent_core::TaskOrder;
 use kelson_agent_network::{
     Netns, Network, NetworkError, NodeFilter, PortMapping, PortScope, Published, Subnet,
-    release_orphaned_ports,
+    release_orphaned_ports, set_up_offline,
 };
 use kelson_agent_proxy::{close_host_ports, open_host_ports};
 use kelson_model::id::TaskId;
@@ -108,13 +108,16 @@ impl Networks {
     /// Like [`Self::join`] for a process, which usually needs no namespace.
     pub(crate) fn join_process(&self, order: &TaskOrder) -> io::Result<Member> {
         match has_network_namespace(order) {
-            true => self.join(order, Some(&IdMap::IDENTITY)),
+            true => self.join(order, (!geteuid().is_root()).then_some(&IdMap::IDENTITY)),
             false => Ok(Member::default()),
         }
     }
 
     /// Gives a task the namespaces of its group, or new ones.
     pub(super) fn join(&self, order: &TaskOrder, rootless: Option<&IdMap>) -> io::Result<Member> {
+        if let Some(original) = order.copy_of {
+            return self.join_offline(order.task, original.address, rootless);
+        }
         let group = sharing_key(order);
         let _changing = group.is_some().then(|| lock(&self.changing));
         let is_peer = |it: &&Member| group.is_some() && it.group == group;
@@ -134,6 +137,40 @@ impl Networks {
             ));
         }
         lock(&self.members).insert(order.task, member.clone());
+        Ok(member)
+    }
+
+    /// Gives the copy of a restore test a namespace that is connected to nothing.
+    fn join_offline(
+        &self,
+        task: TaskId,
+        address: Ipv4Addr,
+        rootless: Option<&IdMap>,
+    ) -> io::Result<Member> {
+        let mut member = Member::default();
+        let namespace = match rootless.map(IdMap::create).transpose()? {
+            Some(holder) => {
+                member
+                    .handles
+                    .insert(Handle::User, holder.open("user")?.into());
+                Netns::from_descriptor(holder.open("net")?.into())?
+            }
+            None => Netns::create()?,
+        };
+        set_up_offline(&namespace, address)?;
+        member
+            .handles
+            .insert(Handle::Network, namespace.descriptor()?);
+        // Registered without its network, of which nothing is published or repaired.
+        lock(&self.members).insert(task, member.clone());
+        let published = Published {
+            address,
+            ports: Vec::new(),
+        };
+        member.network = Some(NetworkRecord {
+            creator: task,
+            published,
+        });
         Ok(member)
     }
 

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use kelson_agent_core::{LaunchPlan, StepPlan, TaskOrder};
+use kelson_agent_core::{LaunchPlan, ProbeKind, StepPlan, TaskOrder};
 use kelson_model::capability::Capability;
 use kelson_shim::sandbox::{HostMount, Sandbox};
 use rustix::process::{getegid, geteuid};
@@ -10,6 +10,7 @@ use rustix::process::{getegid, geteuid};
 use crate::driver::user::{entries, look_up, read};
 use crate::fetch::Fetched;
 use crate::launch::Launcher;
+use crate::restore_test::installation_of;
 use crate::shim_binary;
 
 /// The default user of an isolated process on a root agent. User 0 could read `/etc/shadow`.
@@ -52,7 +53,10 @@ pub(super) fn plan(
         all.iter_mut()
             .for_each(|it| it.volumes.push(directory.clone()));
     }
-    let mounts = dependency_mounts(launcher, order, fetched);
+    let mut mounts = dependency_mounts(launcher, order, fetched);
+    if order.copy_of.is_some_and(|it| it.uses_host_programs) {
+        mounts.extend(program_mounts(launcher, plan));
+    }
     all.iter_mut()
         .for_each(|it| it.mounts.extend(mounts.clone()));
     Ok(all)
@@ -83,6 +87,28 @@ fn dependency_mounts(
         account: None,
     };
     directories.into_iter().map(mount).collect()
+}
+
+/// The programs of the node that the copy of a task without a sandbox names, or has on its PATH.
+fn program_mounts(launcher: &Launcher, plan: &LaunchPlan) -> Vec<HostMount> {
+    let checks = plan.health.iter().chain(&plan.readiness);
+    let checks = checks.filter_map(|it| match &it.kind {
+        ProbeKind::Command { program, .. } => Some(program.as_str()),
+        ProbeKind::Http { .. } | ProbeKind::Grpc { .. } | ProbeKind::Tcp { .. } => None,
+    });
+    let paths = plan.steps().filter_map(|it| it.environment.get("PATH"));
+    let named = plan.steps().map(|it| it.program.as_str()).chain(checks);
+    let all = BTreeSet::from_iter(named.chain(paths.flat_map(|it| it.split(':'))));
+    let found = all
+        .into_iter()
+        .filter_map(|it| installation_of(it.as_ref(), launcher.layout.root()));
+    let mount = |path: std::path::PathBuf| HostMount {
+        source: path.clone(),
+        target: path,
+        is_read_only: true,
+        account: launcher.task_user.clone(),
+    };
+    BTreeSet::from_iter(found).into_iter().map(mount).collect()
 }
 
 fn is_agent(uid: u32, gid: u32) -> bool {
