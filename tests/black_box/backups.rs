@@ -375,15 +375,23 @@ fn slow_data_unverified_and_unreadable_snapshots_do_not_displace_a_good_one() ->
         listed.code == Some(1) && listed.stdout.contains(&format!("{id:.8}")),
         "{listed}"
     );
+    // The last verified backup is readable, so the damaged file is not it.
+    fs::write(site.data()?.join("file"), "bad")?;
+    dev.ok(&["backup", "restore", "db", "--yes", "--wait"])?;
+    dev.ok(&["wait", "db"])?;
+    assert_eq!(fs::read(site.data()?.join("file"))?, b"good");
+    let new = DB
+        .replace("BACKUP", "store: offsite, schedule: manual")
+        .replace("name: db", "name: new");
+    site.repo.commit_file("kelson/new.yaml", new, "new")?;
+    dev.ok(&["wait", "new", "--revision", "HEAD"])?;
+
+    fs::remove_file(snapshots.join(id))?;
     let refused = dev.run(&["backup", "restore", "db", "--yes"])?;
     assert!(
         refused.code == Some(5) && refused.stderr.contains("--backup"),
         "{refused}"
     );
-    fs::write(site.data()?.join("file"), "bad")?;
-    dev.ok(&["backup", "restore", "db", "--backup", id, "--yes", "--wait"])?;
-    dev.ok(&["wait", "db"])?;
-    assert_eq!(fs::read(site.data()?.join("file"))?, b"good");
     Ok(())
 }
 
@@ -513,5 +521,62 @@ fn slow_data_a_requested_dump_succeeds_after_a_scale_down() -> Result<()> {
     })?;
     let table = site.dev.ok(&["backup", "create", "db", "--wait"])?;
     assert!(table.contains("no task to run the dump"), "{table}");
+    Ok(())
+}
+
+#[test]
+#[ignore = "slow: cargo xtask test --suite data"]
+fn slow_data_a_replaced_or_mistyped_repository_holds_until_it_is_accepted() -> Result<()> {
+    let site = Site::start(programs::kelson()?)?;
+    let (dev, create) = (&site.dev, ["backup", "create", "db", "--wait"]);
+    site.set_backup("store: offsite, schedule: manual")?;
+    dev.ok(&create)?;
+    shell(site.outside.path(), "mv store/default former")?;
+    site.restic("init")?;
+    let failed = dev.run(&create)?;
+    assert!(failed.stderr.contains("was replaced"), "{failed}");
+    let accept = failed.stderr.split('`').nth(1).unwrap();
+    let accept = Vec::from_iter(accept.split(' ').skip(1));
+    dev.ok(&accept)?;
+    site.until("a new backup", || {
+        Ok(dev.run(&["backup", "status"])?.code == Some(0))
+    })?;
+    // An acceptance counts once.
+    shell(site.outside.path(), "mv store/default second")?;
+    assert!(dev.run(&create)?.stderr.contains("is gone"));
+    shell(site.outside.path(), "mv second store/default")?;
+
+    commit_store(&site.repo, &site.outside.path().join("stroe"), "store-key")?;
+    let new = DB
+        .replace("BACKUP", "store: offsite")
+        .replace("name: db", "name: new");
+    let commit = site.repo.commit_file("kelson/new.yaml", new, "new")?;
+    dev.cli().confirm_if_destructive(&commit)?;
+    site.until("the hold", || {
+        Ok(dev
+            .run(&["status", "new", "-o", "json"])?
+            .stdout
+            .contains("store has one"))
+    })?;
+    assert!(!site.outside.path().join("stroe").exists());
+    dev.ok(&accept)?;
+    dev.ok(&["wait", "new"]).map(drop)
+}
+
+#[test]
+#[ignore = "slow: cargo xtask test --suite data"]
+fn slow_data_a_snapshot_has_its_keys_under_the_password_of_the_control_plane() -> Result<()> {
+    let site = Site::start(programs::kelson()?)?;
+    let commit = site
+        .repo
+        .commit_file("kelson/cluster.yaml", CONTROL_PLANE, "cluster")?;
+    site.dev.settle(&commit)?;
+    let [file, key] = ["saved", "cluster-key"].map(|it| site.outside.path().join(it));
+    let [file, key] = [&file, &key].map(|it| it.to_str().unwrap());
+    site.dev.ok(&["snapshot", "save", file])?;
+    let inspected = site
+        .dev
+        .run(&["snapshot", "inspect", file, "--passphrase-file", key])?;
+    assert!(inspected.stderr.contains("can be decrypted"), "{inspected}");
     Ok(())
 }

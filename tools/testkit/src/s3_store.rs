@@ -88,6 +88,7 @@ impl S3Store {
         ])
         .args([
             "-s3.port.iceberg=0",
+            "-s3.domainName=s3.test",
             "-volume.max=100",
             "-volume.minFreeSpace=100MiB",
         ])

@@ -31,6 +31,14 @@ pub(crate) fn find(root: &Path, tool: &str) -> Result<OsString> {
     }
     let known = VERSIONS.iter().find(|(name, _)| *name == tool);
     let (_, version) = known.with_context(|| format!("{tool} is not installed"))?;
+    let programs = install(root, tool, version)?;
+    // First, because what `PATH` has under this name does not start.
+    let folders = std::iter::once(programs).chain(std::env::split_paths(&inherited));
+    Ok(std::env::join_paths(folders)?)
+}
+
+/// Installs a version of a tool from conda-forge, and returns its folder.
+fn install(root: &Path, tool: &str, version: &str) -> Result<PathBuf> {
     let prefix = root.join(format!("target/test-packages/{tool}-{version}"));
     let programs = prefix.join("bin");
     if !programs.join(tool).is_file() {
@@ -57,9 +65,29 @@ pub(crate) fn find(root: &Path, tool: &str) -> Result<OsString> {
             .arg(format!("{package}={version}"));
         shell::output(root, &mut install).with_context(|| format!("cannot install {tool}"))?;
     }
-    // First, because what `PATH` has under this name does not start.
-    let folders = std::iter::once(programs).chain(std::env::split_paths(&inherited));
+    Ok(programs)
+}
+
+/// The folders with the restic of Debian 12, that of Debian 13, and the newest.
+pub(crate) fn restic_versions(root: &Path) -> Result<OsString> {
+    let folders = [
+        build_restic(root, "0.14.0")?,
+        install(root, "restic", "0.18")?,
+        build_restic(root, "0.19.1")?,
+    ];
     Ok(std::env::join_paths(folders)?)
+}
+
+/// Builds a version of restic that conda-forge lacks from its Go module, and returns its folder.
+fn build_restic(root: &Path, version: &str) -> Result<PathBuf> {
+    let programs = root.join(format!("target/test-packages/restic-{version}/bin"));
+    if !programs.join("restic").is_file() {
+        let module = format!("github.com/restic/restic/cmd/restic@v{version}");
+        let mut go = Command::new("go");
+        go.args(["install", &module]).env("GOBIN", &programs);
+        shell::output(root, &mut go).with_context(|| format!("cannot build restic {version}"))?;
+    }
+    Ok(programs)
 }
 
 /// Like [`find`], and returns the tool's own path.

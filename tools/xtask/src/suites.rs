@@ -97,7 +97,10 @@ pub(crate) const SUITES: &[Suite] = &[
         name: "data",
         about: "backs up to S3, restores and moves volumes, and enforces their sizes",
         tests: &["slow_data_"],
-        prepare: |root, runner| add_tools(&["weed"], root, runner),
+        prepare: |root, runner| {
+            runner.env("KELSON_RESTIC_VERSIONS", dev_tools::restic_versions(root)?);
+            add_tools(&["weed"], root, runner)
+        },
     },
     Suite {
         name: "autoscale",

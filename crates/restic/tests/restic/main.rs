@@ -1,6 +1,12 @@
 //! The wrapper against the restic on PATH, mostly on bad days.
 #![expect(clippy::unwrap_used, reason = "tests")]
 
+mod damage;
+mod identity;
+mod s3;
+mod versions;
+
+use std::ffi::OsString;
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -10,9 +16,9 @@ use kelson_model::backup_status::{Backup, BackupList, BackupMethod};
 use kelson_model::id::Digest;
 use kelson_model::object::ObjectKey;
 use kelson_restic::{
-    Access, Error, ErrorKind, Launcher, Operation, Repository, SCRUB_PARTS, Series, Summary,
+    Access, Error, ErrorKind, Launcher, Operation, Repository, SCRUB_PARTS, Series, Summary, User,
 };
-use kelson_testkit::{S3Store, command, containers};
+use kelson_testkit::{command, containers};
 use tempfile::TempDir;
 use tokio::sync::watch::Sender;
 
@@ -88,7 +94,9 @@ impl Site {
         let summary = repository
             .save_files(&launcher, &["data"], &[], tags, &Sender::default())
             .await?;
-        repository.verify(summary).await
+        let summary = repository.verify(summary).await?;
+        self.access.expected.id = Some(summary.repository.clone());
+        Ok(summary)
     }
 
     async fn dump(
@@ -134,6 +142,20 @@ impl Site {
     }
 }
 
+/// Runs restic through a shell script, which has its command line as `"$@"`.
+#[derive(Debug)]
+struct Script(&'static str);
+
+impl User for Script {
+    fn wrapper(&self, _: &Path) -> Vec<OsString> {
+        ["/bin/sh", "-c", self.0, "sh"].map(Into::into).to_vec()
+    }
+
+    fn inspect(&self, check: &dyn Fn() -> Result<bool, Error>) -> Result<bool, Error> {
+        check()
+    }
+}
+
 fn entries(directory: &Path) -> Vec<PathBuf> {
     fs::read_dir(directory)
         .unwrap()
@@ -162,7 +184,7 @@ async fn a_wrong_key_a_missing_mount_and_damage_are_told_apart_and_add_no_backup
 
     let repository = site.path("store/shop_data");
     for (path, kind) in [
-        (repository.clone(), ErrorKind::Unreachable),
+        (repository.clone(), ErrorKind::Unexpected),
         (repository.join("config"), ErrorKind::Damaged),
     ] {
         fs::rename(&path, site.path("away")).unwrap();
@@ -336,52 +358,4 @@ async fn a_failed_dump_is_no_backup_and_retention_spares_other_clusters() {
         (kept.len(), Vec::from_iter(is_kept)),
         (2, vec![true, false, true])
     );
-}
-
-#[tokio::test]
-async fn an_s3_store_needs_both_keys_and_a_listening_server() {
-    let mut site = Site::new();
-    let closed = tokio::net::TcpSocket::new_v4().unwrap();
-    closed.bind(([127, 0, 0, 1], 0).into()).unwrap();
-    site.access.location = format!("http://{}/bucket", closed.local_addr().unwrap());
-    (site.access.access_key, site.access.secret_key) = ("id".to_owned(), " \n".to_owned());
-    assert!(
-        site.open()
-            .await
-            .unwrap_err()
-            .message
-            .contains("secret key is empty")
-    );
-    site.access.secret_key = "canary".to_owned();
-    assert_fails(site.open().await, ErrorKind::Unreachable);
-    assert!(!format!("{:?}", site.access).contains("canary"));
-}
-
-#[tokio::test]
-#[ignore = "slow: cargo xtask test --suite data"]
-async fn slow_data_s3_backups_are_incremental_and_outlast_wrong_keys_and_an_outage() {
-    let (mut site, mut store, content) = (Site::new(), S3Store::start().unwrap(), noise(1024));
-    site.access.location = format!("{}/{}/a/prefix", store.endpoint, store.bucket);
-    (site.access.access_key, site.access.secret_key) =
-        (store.access_key.clone(), "wrong".to_owned());
-    assert_fails(site.execute(Operation::List).await, ErrorKind::Denied);
-    assert_fails(site.back_up(&content).await, ErrorKind::Denied);
-    site.access.secret_key.clone_from(&store.secret_key);
-    assert_eq!(
-        site.execute(Operation::List).await,
-        Ok(BackupList::default())
-    );
-    site.access.is_used = true;
-    assert_fails(site.execute(Operation::List).await, ErrorKind::NoRepository);
-    site.access.is_used = false;
-    site.back_up(&content).await.unwrap();
-    let backup = site.only_backup().await;
-    assert!(site.back_up(&content).await.unwrap().added < 10_000);
-    let repository = site.open().await.unwrap();
-    store.stop();
-    assert_fails(repository.list().await, ErrorKind::Unreachable);
-    store.restart().unwrap();
-    assert_eq!(site.restore(&backup).await.unwrap(), content);
-    site.access.location = format!("{}/mistyped/a/prefix", store.endpoint);
-    assert_fails(site.execute(Operation::List).await, ErrorKind::NoBucket);
 }

@@ -191,3 +191,33 @@ fn after_a_total_loss_a_slot_starts_on_a_new_agent() {
     world.launch(&service("db"), 0, agent);
     assert_eq!(world.state.volumes_on(agent).count(), 1);
 }
+
+#[test]
+fn an_acceptance_is_not_undone_by_a_backup_that_began_before_it() {
+    let (mut world, key) = (World::new(), store("default"));
+    let accept = Command::AcceptRepository(AcceptRepository {
+        object: key.clone(),
+    });
+    assert_eq!(world.refused(accept.clone()).code, Code::BackupRefused);
+    world.commit(vec![desired(&key, at("file:///mnt"))], Vec::new());
+    world.done(accept);
+    let accepted = world.state.backups[&key].known.accepted;
+    for (location, accepted, id) in [
+        ("file:///mnt", Default::default(), ""),
+        ("file:///former", accepted, ""),
+        ("file:///mnt", accepted, "1f"),
+    ] {
+        let known = Box::new(KnownRepository {
+            location: location.to_owned(),
+            id: "1f".to_owned(),
+            cluster: "one".to_owned(),
+            accepted,
+        });
+        let object = key.clone();
+        world.done(Command::RecordRepository(RecordRepository {
+            object,
+            known,
+        }));
+        assert_eq!(world.state.backups[&key].known.id, id);
+    }
+}
