@@ -198,6 +198,26 @@ const CHANGES: &[Change] = &[
         },
     ),
     (
+        "a restore of a dump is refused unless something loads it",
+        "set `backup.dump.load`, or `loadAtStart: true`; a package needs neither",
+        |it| {
+            let backups = it.templates.iter().flat_map(|task| &task.volumes);
+            let mut dumps = backups.filter_map(|volume| {
+                volume
+                    .backup
+                    .as_ref()
+                    .filter(|it| it.is_on())?
+                    .dump
+                    .as_ref()
+            });
+            let is_unloaded = dumps.any(|dump| dump.load.is_none() && dump.load_at_start.is_none());
+            is_unloaded
+                || it.has("/backup/dump")
+                    && !it.has("/backup/dump/load")
+                    && !it.has("/backup/dump/loadAtStart")
+        },
+    ),
+    (
         "the rule is evaluated as CEL, and denies what it matches if that makes it ambiguous",
         "check the rule, and set `language: cel`",
         |it| it.is("Policy") && !it.equals("/language", &json!("cel")),

@@ -61,7 +61,7 @@ pub(super) fn volume_backup_schema() -> Value {
     let mut fields = backup_fields();
     fields.remove("role");
     let workload = json!({
-        "description": "KIND/NAME of the workload that runs before, after and dump. Required if several mount the Volume.",
+        "description": "KIND/NAME of the workload that runs the commands. Required if several mount the Volume.",
         "type": "string", "maxLength": 127, "pattern": "^[A-Z][A-Za-z0-9]*/[a-z0-9-]+$",
     });
     fields.insert("workload".to_owned(), workload);
