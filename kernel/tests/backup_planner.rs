@@ -156,6 +156,28 @@ fn missed_backups_collapse_into_one_and_retention_follows_each() {
 }
 
 #[test]
+fn a_scheduled_backup_follows_that_of_its_own_dependency() {
+    let mut leader = Leader::new();
+    let (world, names) = (&mut leader.world, service("db-names"));
+    let mut dependency = with_volume(spec("a", 3), 1);
+    world.serve(&names, dependency.clone());
+    let agent = *world.state.agents.keys().next().unwrap();
+    let task = world.launch(&names, 2, agent);
+    world.say(task, TaskState::Running);
+    dependency["volumes"][0]["backup"] = json!({"store": "offsite", "schedule": "manual"});
+    world.serve(&names, dependency);
+    let mut owner = desired(&service("db"), world.object(&service("db")).spec.value());
+    let declared = json!([{"kind": "Service", "name": "db-names"}]);
+    owner.lifecycle.depends_on = serde_json::from_value(declared).unwrap();
+    world.commit(vec![owner], Vec::new());
+    assert_eq!(leader.run_at(59, &[]), "");
+    assert_eq!(leader.run_at(60, &[]), "2 expire 0 expire 1 expire");
+    // The data is backed up even if its names cannot be.
+    assert_eq!(leader.run_at(120, &["2"]), "2 0 expire 1 expire");
+    assert_eq!(leader.run_at(180, &[]), "2 expire 0 expire 1 expire");
+}
+
+#[test]
 fn a_failing_backup_is_retried_becomes_late_and_expires_nothing() {
     let mut leader = Leader::new();
     assert_eq!(leader.run_at(60, &["0"]), "0 1 expire");

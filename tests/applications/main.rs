@@ -2,6 +2,7 @@
 #![expect(clippy::unwrap_used, clippy::indexing_slicing, reason = "tests")]
 
 mod airflow;
+mod backups;
 mod images;
 mod project;
 mod rabbitmq;

@@ -7,6 +7,7 @@ use kelson_testkit::containers::{self, LanCluster, Registry};
 use kelson_testkit::processes::Signal;
 use kelson_testkit::programs;
 
+use crate::backups::lose_every_disk;
 use crate::images::Recipe;
 use crate::project::{await_healthy, curl, enter, prepare, up};
 
@@ -54,6 +55,20 @@ fn slow_application_keeps_an_upload_without_root() -> Result<()> {
     upload_and_restart(false)
 }
 
+#[test]
+#[ignore = "slow: cargo xtask test --suite applications"]
+fn slow_application_keeps_an_upload_through_the_loss_of_every_disk() -> Result<()> {
+    if !enter(IMAGES)? {
+        return Ok(());
+    }
+    let registry = Registry::start()?;
+    let project = prepare("wordpress", "compose.yaml", IMAGES, &registry)?;
+    let dev = up(&project, &programs::kelson()?)?;
+    let url = upload()?;
+    let _recovered = lose_every_disk(dev, &project, "db-data", &["site"])?;
+    check_upload(&url)
+}
+
 fn upload_and_restart(is_root: bool) -> Result<()> {
     if !enter(IMAGES)? {
         return Ok(());
@@ -66,6 +81,17 @@ fn upload_and_restart(is_root: bool) -> Result<()> {
         containers::unprivileged_dev(true)?
     };
     let mut dev = up(&project, &program)?;
+    let url = upload()?;
+
+    dev.stop(Signal::INT, Duration::from_secs(60))?;
+    assert!(curl(&url, &[]).is_err());
+    dev.start()?;
+    await_healthy(&dev)?;
+    check_upload(&url)
+}
+
+/// Installs the site, and returns the URL of an upload.
+fn upload() -> Result<String> {
     let installer = format!("{SITE}/wp-admin/install.php");
     LanCluster::eventually("the site answers", || curl(&installer, &[]))?;
     curl(&format!("{installer}?step=2"), &["--data", INSTALL])?;
@@ -75,11 +101,11 @@ fn upload_and_restart(is_root: bool) -> Result<()> {
         .find(|it| it.contains("/uploads/"))
         .with_context(|| answer.clone())?;
     assert_eq!(curl(url, &[])?, "kept");
+    Ok(url.to_owned())
+}
 
-    dev.stop(Signal::INT, Duration::from_secs(60))?;
-    assert!(curl(url, &[]).is_err());
-    dev.start()?;
-    await_healthy(&dev)?;
+/// The library is in the database, and the file in the other volume.
+fn check_upload(url: &str) -> Result<()> {
     let library = format!("{SITE}/?rest_route=/wp/v2/media");
     let media = LanCluster::eventually("the site answers again", || curl(&library, &[]))?;
     assert!(media.contains("note.txt"), "{media}");

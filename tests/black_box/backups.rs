@@ -273,7 +273,7 @@ fn slow_data_an_interrupted_dump_resumes_its_task_and_is_no_backup() -> Result<(
     );
 
     site.set_backup(
-        "store: offsite, schedule: '@every 2s', dump: {command: echo, args: [whole], file: sql}",
+        "store: offsite, schedule: '@every 2s', dump: {command: echo, args: [whole], file: sql, loadAtStart: true}",
     )?;
     site.until("a scheduled backup", || {
         Ok(site.dev.run(&["backup", "status"])?.code == Some(0))
@@ -412,7 +412,8 @@ fn slow_data_a_rootless_container_can_use_its_restored_files_and_dump() -> Resul
         .replace("path: data", "path: /data");
     for fields in [
         "before: {command: sh, args: [-c, 'echo saved >/data/file']}",
-        "dump: {command: echo, args: [saved], file: file}",
+        "dump: {command: echo, args: [saved], file: file, loadAtStart: true}",
+        "dump: {command: echo, args: [saved], file: file, load: {command: sh, args: [-c, 'cat >/data/file']}}",
     ] {
         site.repo.commit_file(
             "kelson/db.yaml",

@@ -10,6 +10,7 @@ mod access;
 mod alerts;
 mod archives;
 mod autoscale;
+mod backup_loads;
 mod backups;
 mod canary_analysis;
 mod catalog;

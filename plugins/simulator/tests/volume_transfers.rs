@@ -12,8 +12,9 @@ use kelson_model::volume::{VOLUMES_ATTRIBUTE, VolumeRole, VolumeState};
 use kelson_model::volume_transfer::TransferPhase;
 use kelson_simulator::object;
 use kelson_state::assignment::{AssignedAction, assignment};
-use kelson_state::command::AdvanceVolumes::{self, Fail, Hold, Stop, Switch};
+use kelson_state::command::AdvanceVolumes::{self, Fail, Hold, Loaded, Stop, Switch};
 use kelson_state::command::{Command, RecordVolumes};
+use kelson_state::endpoints::Readiness;
 use kelson_state::record::{TransferSource, Volume};
 use serde_json::{Value, json};
 
@@ -427,6 +428,66 @@ fn a_held_group_starts_from_one_members_backup_and_can_be_restored_again() {
         );
     }
     world.cluster.check().unwrap();
+}
+
+#[test]
+fn a_group_gets_no_traffic_during_a_load_and_its_old_primary_back_after_a_failure() {
+    let mut world = world(Way::Warm);
+    let mut spec = stateful(json!({"name": "g", "count": 3, "primary": {}}));
+    spec["tasks"][0]["volumes"][0]["backup"] = json!({"store": "", "dump": {"command": "dump", "file": "sql", "load": {"command": "load"}}});
+    world.commit(&[(SET, &spec)]);
+    settle(&mut world);
+    world
+        .call_of(
+            "stateful",
+            "promote",
+            json!({"name": "set", "member": "g-2", "force": true}),
+        )
+        .unwrap();
+    settle(&mut world);
+    let volumes = |world: &World| [0, 1, 2].map(|slot| volume(world, SET, slot).id);
+    let serving = |world: &World| {
+        let state = &world.cluster.state;
+        let endpoints = state
+            .tasks
+            .iter()
+            .filter_map(|it| Readiness::for_task(state, it));
+        endpoints.filter(|it| it.gets_traffic()).count()
+    };
+    let role = |world: &World, slot| {
+        let (state, volume) = (&world.cluster.state, volume(world, SET, slot));
+        state.users_of(&volume).next().unwrap().environment()["ROLE"].clone()
+    };
+    let before = volumes(&world);
+    assert_eq!((serving(&world), role(&world, 2)), (3, "primary".into()));
+    for succeeds in [false, true] {
+        let origin = json!({"object": key(SET), "volume": "data", "dump": "sql"});
+        let part = json!({"slot": 0, "name": "data", "store": "offsite", "backup": "0".repeat(64), "origin": origin});
+        let request = json!({"object": key(SET), "from": "default", "volumes": [part], "emptied": [0, 1, 2], "onlyMissing": false});
+        let id = change(&mut world, json!({"restore": request})).unwrap();
+        assert_eq!(finish(&mut world, id), TransferPhase::Loading);
+        settle(&mut world);
+        // A repeated step does not stand in for the load.
+        assert_eq!(finish(&mut world, id), TransferPhase::Loading);
+        assert_eq!((serving(&world), role(&world, 0)), (0, "primary".into()));
+        assert!(world.cluster.state.is_backup_held(&volume(&world, SET, 0)));
+        if succeeds {
+            advance(&mut world, Loaded(id));
+        } else {
+            advance(&mut world, Fail(id, "a syntax error".to_owned()));
+            advance(&mut world, Loaded(id));
+            settle(&mut world);
+            advance(&mut world, Fail(id, String::new()));
+        }
+        settle(&mut world);
+        let primary = if succeeds { 0 } else { 2 };
+        assert_eq!(
+            (serving(&world), role(&world, primary)),
+            (3, "primary".into())
+        );
+        assert_eq!(volumes(&world) == before, !succeeds);
+        world.cluster.check().unwrap();
+    }
 }
 
 #[test]

@@ -26,7 +26,9 @@ pub fn write(repo: &TestRepo, registry: &Registry, namespace: &str) -> Result<()
         .stop_signal("SIGKILL")
         .cmd(&["httpd", "-f", "-p", "8080", "-h", "/www"])
         .push(registry, "web:1")?;
-    let db = database_image(&package)?.push(registry, "postgres:15")?;
+    let db = database_image(&package, &[])?
+        .entrypoint(&["sh", "-ec", ENTRYPOINT])
+        .push(registry, "postgres:15")?;
     for name in ["db", "route", "web"] {
         let manifest = fs::read_to_string(example.join(format!("kelson/{name}.yaml")))?
             .replace("postgres:15", &db.reference)
@@ -48,8 +50,13 @@ fn image_with(package: &Package, programs: &[&str]) -> Result<ImageBuilder> {
     })
 }
 
-fn database_image(package: &Package) -> Result<ImageBuilder> {
-    let mut image = image_with(package, &["postgres", "initdb", "pg_isready"])?;
+/// An image of the PostgreSQL server in Debian's `package`, with these `clients` and no entrypoint.
+///
+/// # Errors
+/// When a program or a container tool is missing.
+pub fn database_image(package: &Package, clients: &[&str]) -> Result<ImageBuilder> {
+    let programs = [&["postgres", "initdb", "pg_isready"], clients].concat();
+    let mut image = image_with(package, &programs)?;
     let modules = ["plpgsql", "dict_snowball"].map(|it| format!("{POSTGRES}/lib/{it}.so"));
     for path in modules
         .iter()
@@ -61,6 +68,5 @@ fn database_image(package: &Package) -> Result<ImageBuilder> {
     Ok(image
         .file("/usr/share/zoneinfo/.keep", "", 0o644)?
         .user("app")
-        .stop_signal("SIGINT")
-        .entrypoint(&["sh", "-ec", ENTRYPOINT]))
+        .stop_signal("SIGINT"))
 }
