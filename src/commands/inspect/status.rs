@@ -18,6 +18,7 @@ use crate::commands::options::selector::SelectorFlags;
 use crate::commands::options::stale::{Freshness, STALE_NOTICE};
 use crate::commands::options::target::Target;
 use crate::commands::options::watch::WatchFlag;
+use crate::commands::workloads::backup;
 use crate::context::Context;
 use crate::exit::Exit;
 use crate::output::{Cell, Format, Palette, Table, Tint, eprint_line, render_diagnostic, sanitize};
@@ -85,6 +86,9 @@ pub(crate) async fn run(arguments: &Status, context: &Context) -> Result<Exit> {
         report
             .objects
             .retain(|it| arguments.selecting.matches(&it.labels));
+        if matches!(context.format(), Format::Table | Format::Wide) {
+            backup::add_last_restores(&client, limit.as_ref(), &mut report.objects).await;
+        }
         anyhow::Ok(report)
     };
     let notice = if stale {

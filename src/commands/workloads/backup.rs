@@ -1,5 +1,6 @@
 //! `kelson backup`: takes, lists and tests backups, and shows their status.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use anyhow::Result;
@@ -10,6 +11,7 @@ use kelson_model::backup_test::{BackupTestStatus, RestoreResult, TestBackup};
 use kelson_model::id::Index;
 use kelson_model::object::{Namespace, ObjectKey};
 use kelson_model::quantity::Millis;
+use kelson_model::report::ObjectStatus;
 use kelson_model::request::Request;
 use kelson_model::view::List;
 use kelson_node_lifecycle::renewal::now as wall;
@@ -159,6 +161,39 @@ pub(crate) async fn statuses(
 ) -> Result<Vec<BackupStatus>> {
     let list: List<BackupStatus> = client.get_as("/v1/backups/status", &scope(limit)).await?;
     Ok(list.items)
+}
+
+/// Adds to the message of each object with backups when its data was last restored. The series
+/// with the oldest restore counts. A member that cannot tell adds nothing.
+pub(crate) async fn add_last_restores(
+    client: &Client,
+    limit: Option<&Namespace>,
+    objects: &mut [ObjectStatus],
+) {
+    let rows = statuses(client, limit).await.unwrap_or_default();
+    let mut oldest = BTreeMap::new();
+    for row in rows.iter().filter(|it| it.last.is_some()) {
+        let (key, time) = (&row.object, row.test.last.as_ref().map(|it| it.time));
+        let name = (key.kind.as_str(), key.namespace.as_str(), key.name.as_str());
+        let known = oldest.entry(name).or_insert(time);
+        *known = time.min(*known);
+    }
+    for object in objects {
+        let name = (
+            object.kind.as_str(),
+            object.namespace.as_str(),
+            object.name.as_str(),
+        );
+        let note = match oldest.get(&name) {
+            Some(Some(time)) => format!("last restore {} ago", age(&time.to_string(), now())),
+            Some(None) => "backup not restored yet".to_owned(),
+            None => continue,
+        };
+        object.message = Some(match &object.message {
+            Some(message) => format!("{message} ({note})"),
+            None => note,
+        });
+    }
 }
 
 async fn request(
