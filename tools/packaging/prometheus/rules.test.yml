@@ -62,6 +62,8 @@ tests:
       - {series: 'kelson_drift_open{severity="high"}', values: 0x60 1x60}
       - {series: 'kelson_backup_failed{name="db"}', values: 0x60 1x60}
       - {series: 'kelson_backup_late{name="db"}', values: 0x60 1x60}
+      - {series: 'kelson_backup_test_failed{name="db"}', values: 0x60 1x60}
+      - {series: 'kelson_backup_test_late{name="db"}', values: 0x60 1x60}
       - {series: 'kelson_log_sink_failing{sink="logs"}', values: 0x60 1x60}
       - {series: 'kelson_log_sink_dropped_bytes_total{sink="logs"}', values: 0x60 1+1x60}
     promql_expr_test:
@@ -83,5 +85,7 @@ tests:
           - {labels: '{alertname="KelsonDriftStays"}', value: 1}
           - {labels: '{alertname="KelsonBackupFails"}', value: 1}
           - {labels: '{alertname="KelsonBackupIsLate"}', value: 1}
+          - {labels: '{alertname="KelsonBackupTestFails"}', value: 1}
+          - {labels: '{alertname="KelsonBackupTestIsLate"}', value: 1}
           - {labels: '{alertname="KelsonLogSinkFailing"}', value: 1}
           - {labels: '{alertname="KelsonLogsAreDropped"}', value: 1}

@@ -90,6 +90,20 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "A backup of {{ $labels.namespace }}/{{ $labels.name }} is overdue."
+      - alert: KelsonBackupTestFails
+        expr: |
+          max by (namespace, kind, name) (kelson_backup_test_failed
+            unless on (instance) kelson_raft_has_quorum == 0) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: "A backup of {{ $labels.namespace }}/{{ $labels.name }} failed its restore test."
+      - alert: KelsonBackupTestIsLate
+        expr: |
+          max by (namespace, kind, name) (kelson_backup_test_late
+            unless on (instance) kelson_raft_has_quorum == 0) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: "The backups of {{ $labels.namespace }}/{{ $labels.name }} cannot be tested."
       - alert: KelsonLogSinkFailing
         expr: max by (sink) (kelson_log_sink_failing) > 0
         for: 10m
