@@ -47,6 +47,20 @@ impl Subject<'_> {
         self.templates.iter().any(test)
     }
 
+    /// Whether a `backup` that is on, as it is written, meets a condition.
+    fn any_backup(&self, test: impl Fn(&Value) -> bool) -> bool {
+        let mut pending = vec![&self.spec];
+        while let Some(value) = pending.pop() {
+            let is_on = |it: &&Value| it.get("store").is_some_and(|store| store != "");
+            if value.get("backup").filter(is_on).is_some_and(&test) {
+                return true;
+            }
+            pending.extend(value.as_array().into_iter().flatten());
+            pending.extend(value.as_object().into_iter().flat_map(|it| it.values()));
+        }
+        false
+    }
+
     fn is_long_running(&self) -> bool {
         ["Service", "Daemon", "Stateful"].contains(&self.key.kind.as_str())
     }
@@ -237,6 +251,27 @@ const CHANGES: &[Change] = &[
             let granted = it.git_url().zip(it.tenancy.as_ref());
             granted.is_some_and(|(url, may)| may.url_denial(url).is_some())
         },
+    ),
+    (
+        "a backup without a schedule is taken daily",
+        "to back up only on request, set `schedule: manual`",
+        |it| it.any_backup(|backup| backup.get("schedule").is_none_or(|it| it == "")),
+    ),
+    (
+        "a count that `keep` omits has its default instead of 0, so more backups are kept",
+        "to keep as few as before, set the other counts to 0",
+        |it| {
+            let omits = |keep: &Value| {
+                let counts = ["last", "hourly", "daily", "weekly", "monthly"];
+                counts.iter().any(|it| keep.get(it).is_none())
+            };
+            it.any_backup(|backup| backup.get("keep").is_some_and(omits))
+        },
+    ),
+    (
+        "the newest backup is downloaded and tested each week",
+        "to turn that off, set `backup.test.schedule: manual`",
+        |it| it.any_backup(|_| true),
     ),
 ];
 

@@ -49,7 +49,24 @@ fn a_change_of_workloads_lists_only_those_that_it_affects() {
     let unique = |across| json!({"constraints": [{"attribute": "machine", "unique": true}], "acrossVersions": across});
     let step = |share| json!({"steps": [{"share": share, "keepOld": true}]});
     let data = |copies| json!({"run": {"image": "a"}, "volumes": [{"name": "d", "size": "1Mi", "path": "/d", "copyImage": copies}]});
+    let saved =
+        |backup| json!({"volumes": [{"name": "d", "size": "1Mi", "path": "d", "backup": backup}]});
     for (words, affected, unaffected) in [
+        (
+            "taken daily",
+            saved(json!({"store": "s"})),
+            saved(json!({"store": "s", "schedule": "@hourly"})),
+        ),
+        (
+            "`keep` omits",
+            saved(json!({"store": "s", "keep": {"yearly": 5}})),
+            saved(json!({"store": "s"})),
+        ),
+        (
+            "tested each week",
+            saved(json!({"store": "s"})),
+            saved(json!({"store": ""})),
+        ),
         ("empty volume", data(None), data(Some(false))),
         (
             "dynamic ports",
