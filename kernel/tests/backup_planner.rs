@@ -6,13 +6,17 @@
     reason = "tests"
 )]
 
-use kelson_kernel::{BackupJob, BackupPlanner, BackupWork};
+use kelson_kernel::{BackupJob, BackupPlanner, BackupWork, TestJob};
+use kelson_model::backup_spec::Retention;
 use kelson_model::backup_status::{Backup, BackupStatus, CreateBackup};
+use kelson_model::backup_test::{RestoreResult, TestBackup};
 use kelson_model::capability::Capability;
-use kelson_model::object::ObjectKey;
+use kelson_model::id::AgentId;
+use kelson_model::object::{Health, ObjectKey, RolloutState};
 use kelson_model::task::TaskState;
 use kelson_model::time::WallTime;
-use kelson_restic::Operation;
+use kelson_restic::{Operation, TestVerdict};
+use kelson_scheduler_api::Op;
 use kelson_state::command::{AdvanceVolumes, Command};
 use serde_json::json;
 
@@ -23,6 +27,11 @@ use self::world::{World, desired, keeper, ns, service, spec, with_volume};
 mod world;
 
 const DAY: u64 = 24 * 60;
+const NODE: [Capability; 3] = [
+    Capability::TEMPLATE_V4,
+    Capability::TEMPLATE_V5,
+    Capability::SANDBOX,
+];
 
 struct Leader {
     world: World,
@@ -36,8 +45,7 @@ impl Leader {
     /// A Service whose two slots are backed up hourly.
     fn new() -> Self {
         let (mut world, mut node) = (World::new(), keeper(4, 1024));
-        node.attributes
-            .extend([Capability::TEMPLATE_V4.advertised()]);
+        node.attributes.extend(NODE.map(|it| it.advertised()));
         let (agent, mut db) = (world.attach(node), with_volume(spec("a", 2), 1));
         world.serve(&service("db"), db.clone());
         for slot in 0..2 {
@@ -134,6 +142,39 @@ impl Leader {
             world.say(task, TaskState::Killed);
         }
         world.done(Command::AdvanceVolumes(AdvanceVolumes::Switch(id)));
+    }
+
+    fn set_backup(&mut self, backup: serde_json::Value) {
+        let mut db = self.world.object(&service("db")).spec.value();
+        db["volumes"][0]["backup"] = backup;
+        self.world.serve(&service("db"), db);
+    }
+
+    /// Runs the backups that are due at a minute, and starts a test if one is.
+    fn test_at(&mut self, minute: u64) -> Option<TestJob> {
+        self.run_at(minute, &[]);
+        let job = self.planner.plan_tests(&self.world.state, self.now).pop();
+        self.pass();
+        job
+    }
+
+    /// Ends all tests that are due at a minute with this outcome, and counts them.
+    fn tests_at(&mut self, minute: u64, outcome: Result<TestVerdict, String>) -> usize {
+        let mut count = 0;
+        while let Some(job) = self.test_at(minute) {
+            self.planner.finish_test(&job, outcome.clone(), self.now);
+            count += 1;
+        }
+        count
+    }
+
+    /// Starts a task on the first agent that takes nearly all of its processors.
+    fn fill_node(&mut self) {
+        let free = self.world.the_agent(AgentId(1)).free().cpus.0;
+        let mut big = world::template("b", free - 1, 1);
+        big["instances"] = json!(1);
+        self.world.serve(&service("big"), big);
+        self.world.launch(&service("big"), 0, AgentId(1));
     }
 
     fn first(&self) -> &BackupStatus {
@@ -292,4 +333,155 @@ fn a_restored_volume_shows_the_newest_backup_of_its_own_series() {
     assert_eq!(leader.run_at(13, &[]), "lookup");
     assert_eq!(leader.first().last.as_ref().unwrap().id, "33333333");
     assert_eq!(leader.run_at(60, &[]), "0 expire 1 expire");
+}
+
+const PASSED: Result<TestVerdict, String> = Ok(TestVerdict::Passed(None));
+
+#[test]
+fn an_omitted_count_keeps_its_default() {
+    let mut leader = Leader::new();
+    leader.set_backup(json!({"store": "offsite", "keep": {"yearly": 5, "hourly": 0}}));
+    leader.run_at(0, &[]);
+    leader.now = WallTime(DAY * 60_000);
+    let backup = leader.pass().unwrap();
+    leader.planner.finish(&backup, Ok(None), leader.now);
+    let BackupWork::Maintain(Operation::Expire(_, keep)) = leader.pass().unwrap().work else {
+        panic!("no retention follows");
+    };
+    assert_eq!(
+        keep,
+        Retention {
+            yearly: 5,
+            hourly: 0,
+            ..Retention::STANDARD
+        }
+    );
+}
+
+#[test]
+fn a_backup_is_first_taken_when_healthy_and_then_daily_unless_it_is_manual() {
+    let mut leader = Leader::new();
+    leader.set_backup(json!({"store": "offsite"}));
+    assert_eq!(leader.run_at(1, &[]), "");
+    let object = leader.world.object(&service("db"));
+    let (workload, generation) = (object.workload.unwrap(), object.generation);
+    leader.world.operate(
+        "default",
+        vec![Op::SetStatus {
+            workload,
+            generation,
+            health: Health::Healthy,
+            rollout: RolloutState::Complete,
+            reason: String::new(),
+            message: String::new(),
+        }],
+    );
+    assert_eq!(leader.run_at(2, &[]), "0 expire 1 expire");
+    assert_eq!(leader.run_at(DAY - 1, &[]), "");
+    assert_eq!(leader.run_at(DAY, &[]), "0 expire 1 expire");
+    leader.set_backup(json!({"store": "offsite", "schedule": "manual"}));
+    assert_eq!(leader.run_at(3 * DAY, &[]), "scrub(0)");
+    assert_eq!(leader.first().due, None);
+}
+
+#[test]
+fn a_test_follows_the_first_backup_and_then_each_week_and_sooner_after_a_failure() {
+    let mut leader = Leader::new();
+    assert_eq!(leader.tests_at(60, PASSED) + leader.tests_at(69, PASSED), 0);
+    assert_eq!(leader.tests_at(70, PASSED), 2);
+    let passed = leader.first().test.last.clone();
+    assert_eq!(passed.as_ref().unwrap().result, RestoreResult::Passed);
+    assert_eq!(leader.tests_at(7 * DAY + 69, PASSED), 0);
+    let failed = Ok(TestVerdict::Failed("rejected".to_owned()));
+    assert_eq!(leader.tests_at(7 * DAY + 70, failed), 2);
+    assert!(leader.first().test.error.is_some() && leader.first().test.last == passed);
+    assert_eq!(leader.tests_at(7 * DAY + 70 + 6 * 60, PASSED), 2);
+    assert_eq!(leader.first().test.error, None);
+    leader.set_backup(json!({"store": "offsite", "test": {"schedule": "manual"}}));
+    assert_eq!(leader.tests_at(30 * DAY, PASSED), 0);
+}
+
+#[test]
+fn a_real_restore_counts_as_one() {
+    let mut leader = Leader::new();
+    leader.restore("1");
+    leader.run_at(1, &[]);
+    let last = leader.first().test.last.as_ref().unwrap();
+    assert_eq!(
+        (&*last.backup, last.result),
+        ("11111111", RestoreResult::Restored)
+    );
+}
+
+#[test]
+fn a_test_pauses_retention_but_no_backup_and_outlives_its_leader() {
+    let mut leader = Leader::new();
+    leader.run_at(60, &[]);
+    let object = service("db");
+    leader
+        .world
+        .done(Command::TestBackup(TestBackup { object }));
+    let request = leader.world.state.index;
+    assert!(leader.test_at(61).is_some());
+    assert_eq!(leader.run_at(120, &[]), "0 1");
+    leader.planner = BackupPlanner::new(&leader.world.state);
+    let again = leader.test_at(121).unwrap();
+    leader
+        .planner
+        .finish_test(&again, Err("the session ended".to_owned()), leader.now);
+    assert!(leader.pass().is_none() && leader.first().test.served < request);
+    assert_eq!(leader.first().test.error, None);
+    assert_eq!(leader.tests_at(122, PASSED), 2);
+    assert_eq!(leader.first().test.served, request);
+}
+
+#[test]
+fn a_test_yields_its_capacity_and_after_a_day_restores_only_the_files() {
+    let mut leader = Leader::new();
+    leader.run_at(60, &[]);
+    let job = leader.test_at(70).unwrap();
+    assert_eq!(
+        leader.planner.preempts_test(&leader.world.state, &job),
+        None
+    );
+    leader.fill_node();
+    let why = leader.planner.preempts_test(&leader.world.state, &job);
+    leader
+        .planner
+        .finish_test(&job, Err(why.unwrap()), leader.now);
+    assert!(leader.test_at(71).is_none());
+    assert!(
+        leader
+            .first()
+            .test
+            .waiting
+            .as_ref()
+            .unwrap()
+            .contains("no agent has room")
+    );
+    let job = leader.test_at(DAY + 70).unwrap();
+    assert!(job.plan.copy.is_err() && !leader.first().test.late);
+    leader
+        .planner
+        .finish_test(&job, Err("the disk is full".to_owned()), leader.now);
+    leader.run_at(DAY + 131, &[]);
+    assert!(leader.first().test.late);
+}
+
+#[test]
+fn another_agent_gets_the_secrets_of_a_task_only_while_it_tests() {
+    let mut leader = Leader::new();
+    leader.run_at(60, &[]);
+    leader.fill_node();
+    let mut node = keeper(4, 1024);
+    node.name = "spare".to_owned();
+    node.attributes.extend(NODE.map(|it| it.advertised()));
+    let spare = leader.world.attach(node);
+    let job = leader.test_at(70).unwrap();
+    let task = job.plan.copy.as_ref().unwrap().task;
+    let may_fetch = |it: &Leader| it.world.state.runs_task_or_copy(spare, it.world.seen(task));
+    assert!(job.plan.agent == Some(spare) && may_fetch(&leader));
+    leader.planner.finish_test(&job, PASSED, leader.now);
+    leader.pass();
+    assert!(!may_fetch(&leader));
 }

@@ -54,8 +54,14 @@ impl Site {
         format!("file://{}/store", self.outside.path().display())
     }
 
+    /// Backups are taken only on request, unless the fields have a schedule.
     fn set_backup(&self, fields: &str) -> Result<()> {
-        let manifest = DB.replace("BACKUP", fields);
+        let manual = if fields.contains("schedule") {
+            ""
+        } else {
+            ", schedule: manual"
+        };
+        let manifest = DB.replace("BACKUP", &format!("{fields}{manual}"));
         let commit = self
             .repo
             .commit_file("kelson/db.yaml", manifest, "backup")?;
@@ -330,7 +336,10 @@ fn slow_data_a_killed_dump_leaves_no_lock_and_a_deleted_volume_no_backup() -> Re
     // The change repeats the failed backup.
     site.repo.commit_file(
         "kelson/db.yaml",
-        DB.replace("BACKUP", &format!("store: offsite, {delete}")),
+        DB.replace(
+            "BACKUP",
+            &format!("store: offsite, schedule: manual, {delete}"),
+        ),
         "delete",
     )?;
     site.until("the failure", || {
@@ -417,7 +426,10 @@ fn slow_data_a_rootless_container_can_use_its_restored_files_and_dump() -> Resul
     ] {
         site.repo.commit_file(
             "kelson/db.yaml",
-            manifest.replace("BACKUP", &format!("store: offsite, {fields}")),
+            manifest.replace(
+                "BACKUP",
+                &format!("store: offsite, schedule: manual, {fields}"),
+            ),
             "container",
         )?;
         site.dev.ok(&["wait", "db", "--revision", "HEAD"])?;
@@ -448,10 +460,12 @@ fn slow_data_a_renamed_workload_waits_for_the_backup_of_its_former_name() -> Res
     fs::write(site.data()?.join("file"), "saved")?;
     site.set_backup("store: offsite")?;
     dev.ok(&["backup", "create", "db", "--wait"])?;
-    let renamed = DB.replace("BACKUP", "store: offsite").replace(
-        "{name: db}",
-        "{name: main, lifecycle: {movedFrom: {name: db}}}",
-    );
+    let renamed = DB
+        .replace("BACKUP", "store: offsite, schedule: manual")
+        .replace(
+            "{name: db}",
+            "{name: main, lifecycle: {movedFrom: {name: db}}}",
+        );
     site.repo.commit_file("kelson/db.yaml", renamed, "rename")?;
     dev.ok(&["wait", "main", "--revision", "HEAD"])?;
     dev.ok(&["volumes", "delete", "vol_1", "--yes"])?;
@@ -472,7 +486,7 @@ fn slow_data_the_error_for_another_users_store_directory_has_the_fix() -> Result
     }
     let site = Site::start(containers::unprivileged_dev(true)?)?;
     site.set_backup("store: offsite")?;
-    let on_request = CONTROL_PLANE.replace("schedule: '@yearly', ", "");
+    let on_request = CONTROL_PLANE.replace("'@yearly'", "manual");
     site.dev.settle(
         &site
             .repo
@@ -495,7 +509,7 @@ fn slow_data_the_error_for_another_users_store_directory_has_the_fix() -> Result
 fn slow_data_a_requested_backup_fails_if_it_skips_a_slot() -> Result<()> {
     let site = Site::start(programs::kelson()?)?;
     let (dev, create) = (&site.dev, ["backup", "create", "db", "--wait"]);
-    let two = DB.replace("BACKUP", "store: offsite") + "  instances: 2\n";
+    let two = DB.replace("BACKUP", "store: offsite, schedule: manual") + "  instances: 2\n";
     dev.settle(&site.repo.commit_file("kelson/db.yaml", two, "two")?)?;
     dev.ok(&create)?;
     dev.ok(&["volumes", "delete", "vol_1", "--yes"])?;
@@ -512,7 +526,7 @@ fn slow_data_a_requested_backup_fails_if_it_skips_a_slot() -> Result<()> {
 #[ignore = "slow: cargo xtask test --suite data"]
 fn slow_data_a_requested_dump_succeeds_after_a_scale_down() -> Result<()> {
     let site = Site::start(programs::kelson()?)?;
-    let dump = "store: offsite, dump: {command: echo, args: [whole], file: sql}";
+    let dump = "store: offsite, schedule: manual, dump: {command: echo, args: [whole], file: sql}";
     let two = DB.replace("BACKUP", dump) + "  instances: 2\n";
     site.dev
         .settle(&site.repo.commit_file("kelson/db.yaml", two, "two")?)?;
@@ -549,7 +563,7 @@ fn slow_data_a_replaced_or_mistyped_repository_holds_until_it_is_accepted() -> R
 
     commit_store(&site.repo, &site.outside.path().join("stroe"), "store-key")?;
     let new = DB
-        .replace("BACKUP", "store: offsite")
+        .replace("BACKUP", "store: offsite, schedule: manual")
         .replace("name: db", "name: new");
     let commit = site.repo.commit_file("kelson/new.yaml", new, "new")?;
     dev.cli().confirm_if_destructive(&commit)?;

@@ -11,6 +11,7 @@ mod alerts;
 mod archives;
 mod autoscale;
 mod backup_loads;
+mod backup_tests;
 mod backups;
 mod canary_analysis;
 mod catalog;

@@ -100,7 +100,7 @@ impl Site {
     fn declare_protected_db(&self) -> Result<()> {
         self.declare_db(
             "exec sleep 86400",
-            json!({"size": "64Mi", "backup": {"store": "offsite"}}),
+            json!({"size": "64Mi", "backup": {"store": "offsite", "schedule": "manual"}}),
         )
     }
 
@@ -411,7 +411,7 @@ fn slow_data_one_command_restores_all_waves() -> Result<()> {
     let (old, new) = (Site::start(&["one"])?, Site::start(&["one"])?);
     let declare = |site: &Site| {
         for (name, wave) in [("early", -1), ("late", 1)] {
-            let volume = json!({"name": "data", "path": "data", "size": "1Mi", "backup": {"store": "offsite"}});
+            let volume = json!({"name": "data", "path": "data", "size": "1Mi", "backup": {"store": "offsite", "schedule": "manual"}});
             let spec = json!({"run": {"command": "sleep", "args": ["86400"]}, "volumes": [volume], "update": {"minHealthyTime": "100ms"}});
             let manifest = json!({"apiVersion": "kelson/v1", "kind": "Service", "metadata": {"name": name, "lifecycle": {"wave": wave}}, "spec": spec});
             site.0

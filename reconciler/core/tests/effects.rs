@@ -174,7 +174,11 @@ fn lower_retention_and_the_end_of_backups_are_held() {
                 ExpiresBackups,
                 "last from 10 to 3",
             ),
-            ("store: s", RemovesProtection, "on a schedule"),
+            (
+                "store: s, schedule: manual",
+                RemovesProtection,
+                "on a schedule",
+            ),
             ("store: ''", RemovesProtection, "no longer backed up;"),
         ] {
             assert_held(&before, &[(kind, "db", &spec(backup))], effect, text);
@@ -183,6 +187,9 @@ fn lower_retention_and_the_end_of_backups_are_held() {
             &before,
             &[(kind, "db", &spec("store: t, schedule: '@hourly'"))],
         );
+        for same in ["store: s", "store: s, keep: {yearly: 5}"] {
+            assert_passes(&before, &[(kind, "db", &spec(same))]);
+        }
         let [few, more] = [2, 3].map(|it| spec(&format!("store: s, keep: {{last: {it}}}")));
         assert_passes(&[(kind, "db", &few)], &[(kind, "db", &more)]);
     }

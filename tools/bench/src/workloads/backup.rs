@@ -21,7 +21,7 @@ metadata: {name: db}
 spec:
   run: {command: sleep, args: ['86400']}
   update: {minHealthyTime: 100ms}
-  volumes: [{name: data, size: SIZE, path: data, backup: {store: bench}}]
+  volumes: [{name: data, size: SIZE, path: data, backup: {store: bench, schedule: manual}}]
 ---
 apiVersion: kelson/v1
 kind: BackupStore
