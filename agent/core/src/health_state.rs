@@ -76,6 +76,8 @@ pub struct ProbeSchedule {
     state: CheckState,
     since: Option<BootTime>,
     succeeded: bool,
+    /// Whether the task has yet to pass its readiness check.
+    awaits_readiness: bool,
     /// Whether the short startup interval applies until the first success.
     is_eager: bool,
     last_failure: String,
@@ -97,6 +99,7 @@ impl ProbeSchedule {
             state: CheckState::Unknown,
             since: None,
             succeeded: false,
+            awaits_readiness: false,
             is_eager: true,
             last_failure: String::new(),
             failure_message: None,
@@ -152,6 +155,12 @@ impl ProbeSchedule {
         due
     }
 
+    /// Keeps the grace period going until `readiness` has passed too. A program may answer its
+    /// health check early, and then not while it initializes.
+    pub(crate) fn follow(&mut self, readiness: Option<&Self>) {
+        self.awaits_readiness = readiness.is_some_and(|it| !it.succeeded);
+    }
+
     /// Records a probe's result and returns whether the state changed.
     pub fn record_result(&mut self, now: BootTime, result: Result<(), String>) -> bool {
         let before = self.state;
@@ -169,7 +178,8 @@ impl ProbeSchedule {
             }
             Err(reason) => {
                 self.last_failure = reason.chars().take(300).collect();
-                let in_grace = !self.succeeded && now < self.started.after(self.timing.grace);
+                let is_starting = !self.succeeded || self.awaits_readiness;
+                let in_grace = is_starting && now < self.started.after(self.timing.grace);
                 if !in_grace {
                     self.failures = self.failures.saturating_add(1);
                     if self.failures >= self.timing.failures {
@@ -363,6 +373,23 @@ mod tests {
             "the third failure after the grace"
         );
         assert_eq!(schedule.state(), CheckState::Unhealthy);
+    }
+
+    #[test]
+    fn the_grace_period_lasts_until_the_task_has_been_ready() {
+        let timing = ProbeTiming {
+            failures: 1,
+            ..TIMING
+        };
+        for (is_ready, at, is_failed) in [(false, 999, false), (false, 1000, true), (true, 2, true)]
+        {
+            let [mut health, mut readiness] =
+                [1, 2].map(|it| ProbeSchedule::new(timing, BootTime(0), it));
+            health.record_result(BootTime(1), Ok(()));
+            readiness.record_result(BootTime(1), is_ready.then_some(()).ok_or_else(String::new));
+            health.follow(Some(&readiness));
+            assert_eq!(fail(&mut health, at), is_failed);
+        }
     }
 
     #[test]

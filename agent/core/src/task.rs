@@ -556,6 +556,9 @@ impl Task {
     }
 
     fn probed(&mut self, now: BootTime, which: CheckKind, result: Result<(), String>) {
+        if let Some(health) = &mut self.health {
+            health.follow(self.readiness.as_ref());
+        }
         let check = match which {
             CheckKind::Health => self.health.as_mut(),
             CheckKind::Readiness => self.readiness.as_mut(),

@@ -76,6 +76,20 @@ pub(super) fn declare(
     task.ports.last_mut()
 }
 
+fn is_same(one: &Node, other: &Node) -> bool {
+    one.peek() == other.peek()
+        && one.children().count() == other.children().count()
+        && one
+            .entries()
+            .iter()
+            .all(|(key, it)| is_same(it, &other.key(key)))
+        && one
+            .items()
+            .iter()
+            .zip(other.items())
+            .all(|(a, b)| is_same(a, b))
+}
+
 struct Container<'a> {
     object: &'a Object,
     workload: &'a mut Workload,
@@ -206,16 +220,26 @@ impl Container<'_> {
         let allowance = if startup.exists() { allowance } else { 0.0 };
         let health = self.probe(&node.get("livenessProbe"), allowance);
         let mut readiness = self.probe(&node.get("readinessProbe"), allowance);
-        if health.is_none() && readiness.is_none() {
-            readiness = self.probe(&startup, allowance);
-        } else {
-            startup.accept();
-        }
         readiness.take_if(|own| {
             health
                 .as_ref()
                 .is_some_and(|it| it.command == own.command && it.fields == own.fields)
         });
+        // The health check's grace period lasts until the task is ready, so readiness can stand in.
+        let differs_from = |probe: &str| {
+            let handlers = ["exec", "httpGet", "tcpSocket", "grpc"];
+            handlers
+                .iter()
+                .any(|it| !is_same(&startup.get(it), &node.get(probe).get(it)))
+        };
+        let differs = startup.exists() && differs_from("livenessProbe");
+        if differs && readiness.is_none() {
+            readiness = self.probe(&startup, allowance);
+        } else if differs && health.is_some() && differs_from("readinessProbe") {
+            startup.reject("the health check waits for the readiness check instead, for as long as this probe allows");
+        } else {
+            startup.accept();
+        }
         let hooks = ["postStart", "preStop"]
             .map(|it| Some((it, self.hook(&node.get("lifecycle").get(it))?)));
         if let Some(task) = self.workload.tasks().nth(self.index) {
