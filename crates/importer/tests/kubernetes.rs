@@ -445,3 +445,126 @@ fn a_misspelled_or_missing_kind_is_located() {
         assert_shows(&from_stdin(text), &[expected], &[]);
     }
 }
+
+/// A Gateway with an HTTP, an HTTPS and a TCP listener, before the Service `sql`.
+fn with_gateway(routes: &[(&str, &str, &str)]) -> Conversion {
+    let listeners = "{name: http, protocol: HTTP, port: 80}, {name: tcp, protocol: TCP, port: 5000}, \
+        {name: https, protocol: HTTPS, port: 443, hostname: '*.a.test', tls: {certificateRefs: [{name: pem}]}}";
+    let mut objects = vec![object(
+        "Gateway",
+        "edge",
+        &format!("spec: {{listeners: [{listeners}]}}"),
+    )];
+    objects.extend(
+        routes
+            .iter()
+            .map(|(kind, name, spec)| object(kind, name, &format!("spec: {{{spec}}}"))),
+    );
+    for object in &mut objects {
+        *object = object.replace("apiVersion: v1", "apiVersion: gateway.networking.k8s.io/v1");
+    }
+    objects.push(service("sql", "ports: [{port: 80, targetPort: sql}]"));
+    with_db(&objects)
+}
+
+#[test]
+fn gateway_routes_keep_their_matches_filters_and_certificates() {
+    let to = "backendRefs: [{name: sql, port: 80}]";
+    let rewrite = "{type: URLRewrite, urlRewrite: {path: {type: ReplacePrefixMatch, replacePrefixMatch: /v2}}}";
+    let secure = "parentRefs: [{name: edge, sectionName: https}], hostnames: [shop.a.test]";
+    let conversion = with_gateway(&[
+        (
+            "HTTPRoute",
+            "plain",
+            "parentRefs: [{name: edge, sectionName: http}], rules: [{filters: [{type: RequestRedirect, requestRedirect: {scheme: https}}]}]",
+        ),
+        (
+            "HTTPRoute",
+            "shop",
+            &format!(
+                "{secure}, rules: [{{matches: [{{path: {{value: /api/}}, method: PUT}}], filters: [{rewrite}], {to}}}]"
+            ),
+        ),
+        (
+            "GRPCRoute",
+            "calls",
+            &format!(
+                "{secure}, rules: [{{matches: [{{method: {{service: a.B, method: C}}}}], {to}}}]"
+            ),
+        ),
+        (
+            "TCPRoute",
+            "raw",
+            &format!("parentRefs: [{{name: edge}}], rules: [{{{to}}}]"),
+        ),
+    ]);
+    let present = [
+        "shop.a.test",
+        "path: /api",
+        "PUT",
+        "prefix: /v2",
+        "path: /a.B/C",
+        "secretRef: pem",
+        "listen: 5000",
+    ];
+    assert_shows(
+        &conversion,
+        &present,
+        &[
+            "scheme: https",
+            "allowHttp",
+            "needs a Kubernetes controller",
+            "denySourceRanges",
+        ],
+    );
+}
+
+#[test]
+fn a_protected_gateway_route_never_becomes_an_open_one() {
+    let to = "backendRefs: [{name: sql, port: 80}]";
+    let route =
+        |parent: &str, rule: &str| format!("parentRefs: [{{{parent}}}], rules: [{{{rule}{to}}}]");
+    let filtered = route(
+        "name: edge",
+        "filters: [{type: ExtensionRef, extensionRef: {name: login}}], ",
+    );
+    assert_shows(
+        &with_gateway(&[("HTTPRoute", "shop", &filtered)]),
+        &["denySourceRanges"],
+        &[],
+    );
+    let (open, policy) = (
+        route("name: edge", ""),
+        "targetRefs: [{kind: Gateway, name: edge}]",
+    );
+    let conversion = with_gateway(&[
+        ("HTTPRoute", "shop", &open),
+        ("SecurityPolicy", "login", policy),
+    ]);
+    assert_shows(&conversion, &["SecurityPolicy login may protect it"], &[]);
+    let mesh = route("kind: Service, name: sql", "");
+    assert_shows(
+        &with_gateway(&[("HTTPRoute", "shop", &mesh)]),
+        &["attaches to no Gateway"],
+        &["kind: Route"],
+    );
+}
+
+#[test]
+fn a_startup_probe_holds_back_the_health_check() {
+    let probe = |name: &str| {
+        format!("{name}Probe: {{exec: {{command: [is-{name}]}}, failureThreshold: 30}}, ")
+    };
+    let convert = |names: &[&str]| {
+        let probes = String::from_iter(names.iter().copied().map(probe));
+        from_stdin(workload("Deployment", "db", ["", "", &probes]))
+    };
+    let present = ["readiness:", "is-startup", "is-liveness", "grace: 5m"];
+    assert_shows(&convert(&["startup", "liveness"]), &present, &[]);
+    let all = convert(&["startup", "liveness", "readiness"]);
+    assert_shows(
+        &all,
+        &["is-readiness", "waits for the readiness check instead"],
+        &["is-startup"],
+    );
+}

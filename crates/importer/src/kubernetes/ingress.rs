@@ -24,7 +24,8 @@ const TAILS: [(&str, &str); 6] = [
     ("/*", ""),
 ];
 /// Parts of the names of ingress classes that are not public.
-const INTERNAL_CLASSES: [&str; 5] = ["internal", "intranet", "private", "tailscale", "vpn"];
+pub(super) const INTERNAL_CLASSES: [&str; 5] =
+    ["internal", "intranet", "private", "tailscale", "vpn"];
 
 #[derive(Clone, PartialEq)]
 struct Match {
@@ -401,8 +402,18 @@ fn target(node: &Node, namespace: &str, backends: &[Backend<'_>]) -> Option<Yaml
     let port = node
         .first(&["service.port.number", "service.port.name", "servicePort"])
         .text();
+    service_port(node, (namespace, &name), &port, backends)
+}
+
+/// The workload and port behind a port of a Service.
+pub(super) fn service_port(
+    node: &Node,
+    (namespace, name): (&str, &str),
+    port: &Option<String>,
+    backends: &[Backend<'_>],
+) -> Option<Yaml> {
     let is_it = |it: &&Backend<'_>| {
-        it.service.name == name && it.service.namespace == namespace && it.keys.contains(&port)
+        it.service.name == name && it.service.namespace == namespace && it.keys.contains(port)
     };
     let Some(backend) = backends.iter().find(is_it) else {
         node.reject(&format!(
@@ -436,10 +447,33 @@ fn tls(ingress: &Object, host: &str, objects: &Objects, app: &mut Application) -
     // Without a name, the controller's default certificate applies.
     let name = entry.get("secretName").text().filter(|it| !it.is_empty());
     let name = name.unwrap_or_else(|| format!("{}-tls", ingress.name));
-    let entries = objects
-        .take("Secret", &ingress.namespace, &name)
-        .map(|it| data(&it))
-        .unwrap_or_default();
+    let annotations = Annotations::of(ingress);
+    let is_forced = annotations.get("force-ssl-redirect").is_true();
+    let allows_http = annotations.get("ssl-redirect").boolean() == Some(false) && !is_forced;
+    let secret = objects.take("Secret", &ingress.namespace, &name);
+    let mut tls = certificate(
+        ingress,
+        (&ingress.namespace, &name),
+        secret,
+        host,
+        entry,
+        app,
+    );
+    tls.set("allowHttp", allows_http.then_some(true));
+    Some(tls)
+}
+
+/// The source of a host's certificate: a secret with this namespace and name, or ACME if
+/// cert-manager serves `owner`.
+pub(super) fn certificate(
+    owner: &Object,
+    (namespace, name): (&str, &str),
+    secret: Option<Node>,
+    host: &str,
+    entry: &Node,
+    app: &mut Application,
+) -> Yaml {
+    let entries = secret.map(|it| data(&it)).unwrap_or_default();
     let part = |key: &str| {
         let (_, at, value) = entries.iter().find(|it| it.0 == key)?;
         at.accept();
@@ -448,31 +482,24 @@ fn tls(ingress: &Object, host: &str, objects: &Objects, app: &mut Application) -
     let pem = part("tls.crt")
         .zip(part("tls.key"))
         .map(|(chain, key)| [chain, b"\n".to_vec(), key].concat());
-    let annotations = Annotations::of(ingress);
-    let is_forced = annotations.get("force-ssl-redirect").is_true();
-    let allows_http = annotations.get("ssl-redirect").boolean() == Some(false) && !is_forced;
     let issuers = [
         "cert-manager.io/cluster-issuer",
         "cert-manager.io/issuer",
         "kubernetes.io/tls-acme",
     ];
     let is_issued = || {
-        issuers.iter().any(|it| {
-            ingress
-                .annotation(it)
-                .text()
-                .is_some_and(|it| it != "false")
-        })
+        issuers
+            .iter()
+            .any(|it| owner.annotation(it).text().is_some_and(|it| it != "false"))
     };
     if pem.is_none() && !host.contains('*') && is_issued() {
         app.action(
             entry,
             "ACME replaces cert-manager; set ingress.acme in an AgentPool",
         );
-        return Some(map! {"acme" => true, "allowHttp" => allows_http.then_some(true)});
+        return map! {"acme" => true};
     }
-    let name = app.secret(&ingress.namespace, &name, pem, entry);
-    Some(map! {"secretRef" => name, "allowHttp" => allows_http.then_some(true)})
+    map! {"secretRef" => app.secret(namespace, name, pem, entry)}
 }
 
 /// Ingresses that share a host and a pool share a Route.

@@ -5,6 +5,7 @@ mod autoscalers;
 mod budgets;
 mod container;
 mod exposure;
+mod gateway;
 mod ingress;
 mod no_workload;
 mod objects;

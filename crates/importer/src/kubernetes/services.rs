@@ -180,6 +180,7 @@ pub(super) fn connect(objects: &Objects, all: &mut [Converted<'_>], app: &mut Ap
         }
     }
     ingress::routes(objects, &backends, app);
+    super::gateway::routes(objects, &backends, app);
     for (workload, object) in all {
         let own_name = workload.name.clone();
         let is_own = |name: &String, service: &Object| {

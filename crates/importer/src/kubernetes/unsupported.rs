@@ -13,7 +13,11 @@ const PROTECTIVE: [&str; 4] = [
 ];
 
 pub(super) fn report(objects: &Objects, all: &[Converted<'_>], app: &mut Application) {
-    for object in objects.0.iter().filter(|it| it.is_custom()) {
+    for object in objects
+        .0
+        .iter()
+        .filter(|it| it.is_custom() && !super::gateway::is_converted(it))
+    {
         let (kind, name) = (&object.kind, &object.name);
         if PROTECTIVE.iter().any(|it| kind.contains(it)) {
             let is_global = ["Global", "Cluster", "Admin"]
