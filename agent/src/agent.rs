@@ -205,6 +205,9 @@ impl Prepared {
         let launcher = Launcher::new(&config, isolation, kernel, lock);
         attributes.extend(launcher.drivers.all().flat_map(|it| it.attributes()));
         let can_isolate = attributes.contains_key(&Capability::SANDBOX.advertised().0);
+        if !can_isolate && let Some(remedy) = crate::apparmor_remedy() {
+            tracing::warn!("{remedy}");
+        }
         if config.isolates_by_default && !can_isolate {
             return Err(AgentError::CannotIsolate);
         }

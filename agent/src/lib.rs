@@ -28,6 +28,7 @@
 
 mod address_monitor;
 mod agent;
+mod apparmor;
 mod backup;
 mod blob_cache;
 mod capacity;
@@ -76,6 +77,7 @@ mod usage_history;
 mod volumes;
 
 pub use agent::{Agent, run_agent};
+pub use apparmor::apparmor_remedy;
 pub use capacity::host_name;
 pub use config::{AgentConfig, AgentError, ShutdownMode};
 pub use driver::{ContainerSettings, remove_tree, resolve_task_user};

@@ -143,6 +143,8 @@ pub(super) fn ensure_sandbox() -> Result<()> {
             "the agent could not isolate processes: {}",
             String::from_utf8_lossy(&probe.stderr).trim()
         ),
-        "it needs Linux 5.12; --rootless also needs unprivileged user namespaces, which Ubuntu restricts",
+        &kelson_agent::apparmor_remedy().unwrap_or_else(|| {
+            "it needs Linux 5.12; --rootless also needs unprivileged user namespaces".to_owned()
+        }),
     )?)
 }

@@ -6,6 +6,15 @@ set -e
 systemd-sysusers kelson.conf
 systemd-tmpfiles --create kelson.conf
 
+# AppArmor 3 has no such restriction, and its service would fail on the profile.
+if [ -f /etc/apparmor.d/abi/4.0 ]; then
+    [ -e /etc/apparmor.d/kelson ] || ln -sf /usr/share/kelson/apparmor/kelson /etc/apparmor.d/kelson
+    if aa-enabled --quiet 2>/dev/null; then
+        apparmor_parser --replace /etc/apparmor.d/kelson ||
+            echo 'kelson: the AppArmor profile did not load, so a rootless agent will fail' >&2
+    fi
+fi
+
 for role in kernel agent; do
     data=/var/lib/kelson/$role
     if [ -f "$data/trust/signer" ] && grep -qs '"installed":"' "$data/programs/programs.json"; then

@@ -61,12 +61,20 @@ impl Runtime {
                 kelson_agent_network::check().map_err(|error| error.to_string())?;
                 None
             }
-            true => return Err("it runs as root without permission to mount or to create cgroups".to_owned()),
+            true => {
+                return Err(
+                    "it runs as root without permission to mount or to create cgroups".to_owned(),
+                );
+            }
             false if find_program("slirp4netns").is_none() => {
                 return Err("rootless networking needs slirp4netns; install it".to_owned());
             }
             false => Some(IdMap::detect().map_err(|error| {
-                format!("it cannot create a user namespace ({error}); enable unprivileged user namespaces or run it as root")
+                let fix = crate::apparmor_remedy();
+                let fix = fix
+                    .as_deref()
+                    .unwrap_or("enable unprivileged user namespaces or run it as root");
+                format!("it cannot create a user namespace ({error}); {fix}")
             })?),
         };
         Ok(Self {

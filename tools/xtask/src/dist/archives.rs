@@ -15,7 +15,7 @@ use super::{licenses, manual};
 use crate::shell;
 
 /// Files of the repository, and where they go under the installation prefix.
-const SHARED: [(&str, &str); 7] = [
+const SHARED: [(&str, &str); 8] = [
     (
         "tools/packaging/systemd/kelson-kernel.service",
         "lib/systemd/system/kelson-kernel.service",
@@ -39,6 +39,10 @@ const SHARED: [(&str, &str); 7] = [
     (
         "tools/packaging/prometheus/rules.yml",
         "share/kelson/prometheus-rules.yml",
+    ),
+    (
+        "tools/packaging/apparmor/kelson",
+        "share/kelson/apparmor/kelson",
     ),
     ("LICENSE", "share/doc/kelson/copyright"),
 ];
