@@ -1,21 +1,21 @@
 //! The fields of each kind of entry, and their validation. No message quotes a secret.
 
-use std::net::IpAddr;
-
-use axum::http::Uri;
 use kelson_images::ClusterRegistry;
 use kelson_log_shipping::validate_sink;
 use kelson_model::config::{ConfigKind, ConfigValues, is_config_name};
 use kelson_model::object::Namespace;
-use kelson_trust::ExternalTls;
+use kelson_model::time::WallTime;
+use kelson_trust::{ExternalTls, Fetcher, Secret, github_app_jwt};
 
 use super::prometheus::Prometheus;
 
 /// The limit of a name that a manifest refers to.
 const MAX_NAME_BYTES: usize = 63;
 const MIN_WEBHOOK_SECRET: usize = 16;
-const FORGE_FIELDS: [&str; 4] = ["forge", "api", "repository", "api-token"];
-const SINGLE_LINE: [&str; 9] = [
+const FORGE_FIELDS: [&str; 3] = ["forge", "api", "repository"];
+const SINGLE_LINE: [&str; 11] = [
+    "app-id",
+    "routing-key",
     "endpoint",
     "api",
     "repository",
@@ -37,6 +37,8 @@ pub(super) fn public_fields(kind: ConfigKind) -> &'static [&'static str] {
             "repository",
             "environment",
             "branch",
+            "format",
+            "app-id",
         ],
         ConfigKind::Git => &["url", "sources", "ca.pem", "known_hosts", "insecure"],
         ConfigKind::Webhook => &[],
@@ -57,7 +59,13 @@ pub(super) fn public_fields(kind: ConfigKind) -> &'static [&'static str] {
 
 fn secret_fields(kind: ConfigKind) -> &'static [&'static str] {
     match kind {
-        ConfigKind::Receiver => &["endpoint", "signing-key", "api-token"],
+        ConfigKind::Receiver => &[
+            "endpoint",
+            "signing-key",
+            "routing-key",
+            "api-token",
+            "app-key",
+        ],
         // Some forges take the token as the user name.
         ConfigKind::Git => &["username", "token", "password", "identity"],
         ConfigKind::Webhook => &["secret"],
@@ -169,7 +177,8 @@ fn validate_receiver(values: &ConfigValues) -> Result<(), String> {
     ensure(
         FORGE_FIELDS
             .into_iter()
-            .all(|it| has(it) != has("endpoint")),
+            .all(|it| has(it) != has("endpoint"))
+            && (has("api-token") || has("app-id")) != has("endpoint"),
         "set either `endpoint`, or all of `forge`, `api`, `repository` and `api-token`",
     )?;
     ensure(
@@ -180,23 +189,35 @@ fn validate_receiver(values: &ConfigValues) -> Result<(), String> {
         "`forge` must be github, gitlab or gitea",
     )?;
     let field = if has("endpoint") { "endpoint" } else { "api" };
-    let url = values
-        .get(field)
-        .and_then(|it| it.parse::<Uri>().ok())
-        .unwrap_or_default();
-    let host = url.host().unwrap_or_default().trim_matches(['[', ']']);
-    let is_loopback = host.parse().is_ok_and(|it: IpAddr| it.is_loopback());
-    let is_secure = url
-        .scheme_str()
-        .is_some_and(|it| it == "https" || it == "http" && is_loopback);
+    let url = values.get(field).unwrap_or_default();
+    Fetcher::check_url(url).map_err(|why| {
+        format!("`{field}` must be an https:// URL, or http:// for a loopback IP address: {why}")
+    })?;
+    let format = values.get("format");
     ensure(
-        is_secure,
-        &format!("`{field}` must be an https:// URL, or http:// for a loopback IP address"),
+        matches!(
+            format,
+            None | Some("kelson" | "discord" | "teams" | "pagerduty" | "alertmanager")
+        ),
+        "`format` must be kelson, discord, teams, pagerduty or alertmanager",
     )?;
+    let is_pagerduty = format.map_or(url.contains(".pagerduty.com/v2/"), |it| it == "pagerduty");
     ensure(
-        url.authority().is_some_and(|it| !it.as_str().contains('@')),
-        &format!("`{field}` must not contain a user name or password"),
-    )
+        !is_pagerduty || has("routing-key") || url.contains("/integration/"),
+        "PagerDuty requires `routing-key`, the integration key",
+    )?;
+    match (values.get("app-id"), values.get("app-key")) {
+        (None, None) => Ok(()),
+        (Some(app), Some(key)) if values.get("forge") == Some("github") && !has("api-token") => {
+            github_app_jwt(app, &Secret::new(key), WallTime(0))
+                .map(drop)
+                .map_err(str::to_owned)
+        }
+        _ => Err(
+            "a GitHub App needs forge=github, `app-id` and `app-key`, and no `api-token`"
+                .to_owned(),
+        ),
+    }
 }
 
 fn validate_git(values: &ConfigValues) -> Result<(), String> {

@@ -7,7 +7,7 @@ use kelson_trust::{OutboundError, OutboundResponse};
 /// GitHub's minimum wait after a secondary rate limit, which it may report only in the body.
 const SECONDARY_LIMIT: Duration = Duration::from_secs(60);
 
-/// Why a delivery failed. It contains no address, secret or response content.
+/// Why a delivery failed. It contains no address or secret.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum DeliveryError {
     /// It cannot succeed with the current configuration.
@@ -17,10 +17,12 @@ pub enum DeliveryError {
     #[error("{0}")]
     Transient(String),
     /// The receiver returned an error status.
-    #[error("it returned {status}")]
+    #[error("it returned {status}{explanation}")]
     Rejected {
         /// The HTTP status code.
         status: u16,
+        /// The receiver's message after `: `, or nothing.
+        explanation: String,
         /// The delay that the receiver requested.
         retry_after: Option<Duration>,
     },
@@ -34,11 +36,13 @@ impl DeliveryError {
             403 if String::from_utf8_lossy(&response.body).contains("rate limit") => {
                 Err(Self::Rejected {
                     status: 403,
+                    explanation: response.explanation(),
                     retry_after: response.retry_after.or(Some(SECONDARY_LIMIT)),
                 })
             }
             status => Err(Self::Rejected {
                 status,
+                explanation: response.explanation(),
                 retry_after: response.retry_after,
             }),
         }
@@ -53,6 +57,7 @@ impl DeliveryError {
             Self::Rejected {
                 status,
                 retry_after,
+                ..
             } => {
                 retry_after.or(matches!(status, 408 | 409 | 429 | 500..).then_some(Duration::ZERO))
             }
@@ -65,6 +70,7 @@ impl DeliveryError {
             Self::Rejected {
                 status: 403 | 429,
                 retry_after,
+                ..
             } => *retry_after,
             Self::Rejected { .. } | Self::Permanent(_) | Self::Transient(_) => None,
         }

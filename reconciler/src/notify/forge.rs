@@ -18,6 +18,7 @@ use super::delivery_error::DeliveryError::{self, Permanent, Transient};
 const MAX_RESPONSE_BYTES: usize = 32 << 20;
 /// GitHub's limit on a status description, in characters.
 const MAX_DESCRIPTION: usize = 140;
+const MAX_REDIRECTS: usize = 3;
 
 /// The API that a forge implements.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -51,7 +52,7 @@ pub struct Forge {
     pub(super) api: String,
     /// The repository's API URL.
     pub(super) repository: String,
-    token: Secret,
+    pub(super) token: Secret,
 }
 
 /// The names under which deployments are recorded.
@@ -107,9 +108,24 @@ impl Session<'_> {
         body: Option<Value>,
     ) -> Result<Value, DeliveryError> {
         let url = format!("{}/{path}", self.forge.repository);
-        self.request_url(method, &url, body).await
+        match self.request_url(method, &url, body.clone()).await {
+            // GitLab redirects only a GET from the old path of a project.
+            Err(why) if self.forge.kind == ForgeKind::Gitlab && why.status() == Some(405) => {
+                let project = self
+                    .request_url("GET", &self.forge.repository, None)
+                    .await?;
+                let url = format!(
+                    "{}/projects/{}/{path}",
+                    self.forge.api,
+                    id_at(&project, "/id")?
+                );
+                self.request_url(method, &url, body).await
+            }
+            other => other,
+        }
     }
 
+    /// Follows the redirect of a renamed repository, unless it leaves the forge's origin.
     pub(super) async fn request_url(
         self,
         method: &'static str,
@@ -121,15 +137,25 @@ impl Session<'_> {
             ForgeKind::Gitea => "token",
         };
         let authorization = Secret::new(format!("{scheme} {}", self.forge.token.expose()));
-        let call = OutboundRequest {
-            method,
-            url,
-            headers: &[("authorization", authorization.expose())],
-            body: body.map(|body| body.to_string()),
-            time_limit: self.timeout,
-            max_bytes: MAX_RESPONSE_BYTES,
+        let (mut url, mut redirects) = (url.to_owned(), 0);
+        let response = loop {
+            let call = OutboundRequest {
+                method,
+                url: &url,
+                headers: &[("authorization", authorization.expose())],
+                body: body.as_ref().map(ToString::to_string),
+                time_limit: self.timeout,
+                max_bytes: MAX_RESPONSE_BYTES,
+            };
+            let mut response = self.fetcher.call(call).await?;
+            match response.moved_to.take() {
+                Some(next) if redirects < MAX_REDIRECTS && response.status != 303 => {
+                    (url, redirects) = (next, redirects + 1);
+                }
+                Some(_) | None => break response,
+            }
         };
-        let body = DeliveryError::check_response(self.fetcher.call(call).await?)?;
+        let body = DeliveryError::check_response(response)?;
         serde_json::from_slice(&body).map_err(|_| Transient("its response is not JSON".to_owned()))
     }
 

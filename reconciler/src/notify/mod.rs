@@ -4,13 +4,15 @@
 //! directory on the member, so a commit can neither run a command nor redirect a secret.
 //!
 //! Read `notifier.rs` first (queues and retries), then `receiver.rs` (the directory). `webhook.rs`,
-//! `command.rs` and `forge.rs` are the transports. `comment.rs` posts a plan to a merge request,
-//! for the CLI.
+//! `command.rs` and `forge.rs` are the transports. `format.rs` has the bodies of webhooks.
+//! `comment.rs` posts a plan to a merge request, for the CLI.
 
 mod command;
 mod comment;
 mod delivery_error;
 mod forge;
+mod format;
+mod github_app;
 mod health;
 mod notifier;
 mod pending;

@@ -29,10 +29,11 @@ use tokio::time::{Instant, sleep, sleep_until};
 
 use super::delivery_error::DeliveryError::{self, Permanent, Transient};
 use super::forge::{ForgeKind, Session};
+use super::github_app::InstallationToken;
 use super::health::Health;
 use super::pending::{Audience, Pending, Update};
 use super::receiver::{Receiver, ReceiverDirectory};
-use super::{command, webhook};
+use super::{command, format, webhook};
 use crate::credential_store::CredentialStore;
 
 /// Maximum number of notifications that wait for dispatch.
@@ -285,6 +286,7 @@ async fn run_dispatcher(
                     directory,
                     limits,
                     fetcher: Arc::clone(&fetcher),
+                    installation: InstallationToken::default(),
                     limited_until: None,
                     health: health.clone(),
                     rejected: Vec::new(),
@@ -310,6 +312,7 @@ struct DeliveryWorker {
     limits: DeliveryLimits,
     /// Created lazily, because most members never need the host's CA certificates.
     fetcher: Arc<OnceCell<Fetcher>>,
+    installation: InstallationToken,
     /// The end of the last rate limit. The age of older notifications counts from there.
     limited_until: Option<Instant>,
     health: Health,
@@ -441,7 +444,7 @@ impl DeliveryWorker {
         let directory = self.directory.clone();
         let receiver = run_blocking(move || directory.receiver()).await?;
         let can_cancel =
-            matches!(&receiver, Receiver::Forge(it, _) if it.kind == ForgeKind::Gitlab);
+            matches!(&receiver, Receiver::Forge(it, ..) if it.kind == ForgeKind::Gitlab);
         let is_wanted = match (superseded, notification.audience) {
             (Some(_), _) | (None, Audience::Gitlab) => can_cancel,
             (None, Audience::Any) => true,
@@ -451,18 +454,27 @@ impl DeliveryWorker {
             return Ok(());
         }
         match receiver {
-            Receiver::Webhook { url, key } => {
-                let body = webhook::json(&text(DEFAULT, webhook::escaped)?, event)?;
-                webhook::post(self.fetcher().await?, &url, key.as_ref(), body, timeout).await
+            Receiver::Webhook { endpoint, key } => {
+                let (text, fetcher) = (text(DEFAULT, endpoint.escape())?, self.fetcher().await?);
+                webhook::post(fetcher, &endpoint, key.as_ref(), (&text, event), timeout).await
             }
             Receiver::Command(program) => {
-                let body = webhook::json(&text(DEFAULT, |value| value)?, event)?;
+                let body = format::notification(&text(DEFAULT, |value| value)?, event)?;
                 command::run(&program, body, timeout).await
             }
-            Receiver::Forge(forge, deployments) => {
+            Receiver::Forge(mut forge, deployments, app) => {
+                let fetcher = self.fetcher().await?;
+                if let Some(app) = &app {
+                    let session = Session {
+                        forge: &forge,
+                        fetcher,
+                        timeout,
+                    };
+                    forge.token = self.installation.get(app, session).await?;
+                }
                 let session = Session {
                     forge: &forge,
-                    fetcher: self.fetcher().await?,
+                    fetcher,
                     timeout,
                 };
                 if let Some(commit) = superseded {
@@ -471,7 +483,14 @@ impl DeliveryWorker {
                         .await;
                 }
                 let text = text(FORGE_TEMPLATE, |value| value)?;
-                session.report(event, &text, deployments.as_ref()).await
+                match session.report(event, &text, deployments.as_ref()).await {
+                    // The token was revoked, and the next attempt gets another.
+                    Err(why) if app.is_some() && why.status() == Some(401) => {
+                        self.installation.forget();
+                        Err(Transient(why.to_string()))
+                    }
+                    other => other,
+                }
             }
         }
     }

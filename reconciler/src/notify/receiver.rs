@@ -6,10 +6,11 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use kelson_model::config::{ConfigKind, ConfigValues};
-use kelson_trust::Secret;
+use kelson_trust::{Secret, github_app_jwt};
 
 use super::delivery_error::DeliveryError::{self, Permanent, Transient};
 use super::forge::{Deployments, Forge};
+use super::format::Endpoint;
 use crate::credential_store::CredentialStore;
 
 /// Maximum size of a file, in bytes.
@@ -19,9 +20,13 @@ const MAX_NAME: usize = 63;
 
 /// Where a notification goes.
 pub(super) enum Receiver {
-    Webhook { url: Secret, key: Option<Secret> },
+    Webhook {
+        endpoint: Endpoint,
+        key: Option<Secret>,
+    },
     Command(PathBuf),
-    Forge(Forge, Option<Deployments>),
+    /// With the ID of a GitHub App, if the forge's token is that app's JWT.
+    Forge(Forge, Option<Deployments>, Option<String>),
 }
 
 /// Locates a receiver. Its file names differ from those of git credentials, so a Source that
@@ -118,7 +123,11 @@ impl Fields {
         };
         match (self.file("endpoint")?, command, self.file("forge")?) {
             (Some(url), None, None) => Ok(Receiver::Webhook {
-                url: Secret::new(url),
+                endpoint: Endpoint::new(
+                    &url,
+                    self.file("format")?.as_deref(),
+                    self.file("routing-key")?.as_deref(),
+                )?,
                 key: self.file("signing-key")?.map(Secret::new),
             }),
             (None, Some(command), None) => std::path::absolute(command)
@@ -133,18 +142,27 @@ impl Fields {
     }
 
     fn forge(&self, kind: &str) -> Result<Receiver, DeliveryError> {
+        let app = self.file("app-id")?;
+        let token = match &app {
+            None => Secret::new(self.required_file("api-token")?),
+            Some(app) => {
+                let key = Secret::new(self.required_file("app-key")?);
+                github_app_jwt(app, &key, crate::sync::event_loop::now())
+                    .map_err(|why| Permanent(why.to_owned()))?
+            }
+        };
         let forge = Forge::new(
             kind.parse()?,
             &self.required_file("api")?,
             &self.required_file("repository")?,
-            Secret::new(self.required_file("api-token")?),
+            token,
         );
         let branch = self.file("branch")?.unwrap_or_else(|| "main".to_owned());
         let deployments = self.file("environment")?.map(|environment| Deployments {
             environment,
             branch,
         });
-        Ok(Receiver::Forge(forge, deployments))
+        Ok(Receiver::Forge(forge, deployments, app))
     }
 
     fn required_file(&self, name: &str) -> Result<String, DeliveryError> {

@@ -10,11 +10,13 @@ use kelson_trust::Secret;
 const MAX_CLOCK_SKEW: u64 = 300;
 const MAX_REMEMBERED: usize = 4_096;
 
-/// Headers with the HMAC of the body, in hex digits after `sha256=` or alone.
-const FORGE_SIGNATURE_HEADERS: [&str; 3] = [
+/// Headers with the HMAC of the body, in hex digits after `sha256=` or alone. The last is
+/// Bitbucket's. Other forges put SHA-1 there, beside a header that comes earlier.
+const FORGE_SIGNATURE_HEADERS: [&str; 4] = [
     "x-hub-signature-256",
     "x-gitea-signature",
     "x-forgejo-signature",
+    "x-hub-signature",
 ];
 
 /// How a request proved knowledge of the secret.

@@ -156,6 +156,11 @@ async fn a_push_at_each_forge_rings_before_it_is_answered_and_a_replay_does_not(
             "{}",
             0,
         ),
+        (
+            format!("X-Hub-Signature: sha256={}", mac(SECRET, "[]")),
+            "[]",
+            0,
+        ),
         (plain(now(), push), push, 0),
         (format!("X-Gitlab-Token: {SECRET}"), push, 1),
     ] {

@@ -85,7 +85,7 @@ async fn a_comment_is_found_behind_a_long_talk_and_what_is_no_plan_is_not_posted
             .await;
     };
     let (done, ()) = tokio::join!(post(dialect, &server, NEW), serving);
-    assert_eq!(done.unwrap_err().to_string(), "it returned 403");
+    assert_eq!(done.unwrap_err().to_string(), "it returned 403: …");
 }
 
 /// Stands in for the binary: notes what it is asked, and plans with the exit code `$PLAN`.

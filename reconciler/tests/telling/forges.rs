@@ -244,3 +244,64 @@ async fn gitlab_ends_a_held_status_without_a_subscription_to_its_result() {
         assert_eq!(server.serve(&line, 201, json!({})).await["state"], state);
     }
 }
+
+#[tokio::test]
+async fn a_status_follows_a_renamed_repository_but_stays_on_its_forge() {
+    let (mut member, server) = told("github", &[], &[Healthy, Healthy]).await;
+    let moved = format!(
+        "location: {}/repositories/7/statuses/{COMMIT}\r\n",
+        server.url
+    );
+    let first = server.next().await.answer(307, &moved, json!({})).await;
+    let request = server.next().await;
+    assert_eq!(
+        request.line,
+        format!("POST /repositories/7/statuses/{COMMIT}")
+    );
+    assert_eq!(request.headers["authorization"], "Bearer SECRET");
+    assert_eq!(request.answer(201, "", json!({})).await, first);
+    let elsewhere = format!("location: {}/\r\n", Server::start().await.url);
+    server.next().await.answer(307, &elsewhere, json!({})).await;
+    assert!(member.dropped().await.contains("it returned 307"));
+
+    let (_member, server) = told("gitlab", &[], &[Healthy]).await;
+    server.next().await.answer(405, "", json!({})).await;
+    server
+        .serve("GET /projects/acme%2Fshop", 200, json!({"id": 7}))
+        .await;
+    server
+        .serve(
+            &format!("POST /projects/7/statuses/{COMMIT}"),
+            201,
+            json!({}),
+        )
+        .await;
+}
+
+#[tokio::test]
+async fn a_github_app_reuses_its_token_until_that_is_rejected() {
+    let key = kelson_testkit::command("openssl")
+        .args(["genrsa", "-traditional", "2048"])
+        .output();
+    let key = String::from_utf8(key.unwrap().stdout).unwrap();
+    let app = [("app-id", "12"), ("app-key", key.as_str())];
+    let (_member, server) = told("github", &app, &[Applied, Healthy]).await;
+    for (token, statuses) in [("one", &[201, 401][..]), ("two", &[201])] {
+        let request = server.next().await;
+        assert_eq!(request.line, "GET /repos/acme/shop/installation");
+        assert!(request.headers["authorization"].starts_with("Bearer eyJhbGciOiJSUzI1NiIs"));
+        request.answer(200, "", json!({"id": 5})).await;
+        server
+            .serve(
+                "POST /app/installations/5/access_tokens",
+                201,
+                json!({"token": token}),
+            )
+            .await;
+        for status in statuses {
+            let request = server.next().await;
+            assert_eq!(request.headers["authorization"], format!("Bearer {token}"));
+            request.answer(*status, "", json!({})).await;
+        }
+    }
+}

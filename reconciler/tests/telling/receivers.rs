@@ -305,3 +305,77 @@ async fn a_telling_says_what_is_dropped_and_why() {
     assert!(said.contains("Source/shop to chat is dropped"), "{said}");
     assert!(said.contains("does not name this source"), "{said}");
 }
+
+#[tokio::test]
+async fn each_service_gets_the_body_that_it_needs() {
+    let (member, server) = (Member::start(brisk()), Server::start().await);
+    let sent = async |path: &str, more: &[(&str, &str)], event: &Happening| {
+        let name = path.replace('/', "a");
+        member.holds(&name, &[("endpoint", &format!("{}{path}", server.url))]);
+        member.holds(&name, more);
+        member.tell(&[to(&name)], event);
+        let request = server.next().await;
+        (
+            request.line.clone(),
+            request.answer(202, "", Value::Null).await,
+        )
+    };
+    let (firing, resolved) = (
+        transition(1, Outcome::Firing),
+        transition(2, Outcome::Resolved),
+    );
+    let mut applied = happening(3, Outcome::Applied);
+    applied.message = "[a](b) @everyone".to_owned();
+
+    let (_, discord) = sent("/chat", &[("format", "discord")], &applied).await;
+    assert!(
+        discord["content"]
+            .as_str()
+            .unwrap()
+            .ends_with(r"\[a\](b) @everyone")
+    );
+    assert_eq!(discord["allowed_mentions"]["parse"], serde_json::json!([]));
+    let (_, teams) = sent("/triggers/manual/paths/invoke", &[], &applied).await;
+    assert_eq!(
+        teams["attachments"][0]["content"]["body"][0]["inlines"][0]["text"],
+        teams["text"]
+    );
+
+    let key = [("routing-key", "SECRET")];
+    let (_, trigger) = sent("/v2/enqueue", &key, &firing).await;
+    let (_, resolve) = sent("/v2/enqueue", &key, &resolved).await;
+    assert_eq!(
+        [&trigger["event_action"], &resolve["event_action"]],
+        ["trigger", "resolve"]
+    );
+    assert_eq!(trigger["dedup_key"], resolve["dedup_key"]);
+    assert_eq!(
+        [&trigger["routing_key"], &trigger["payload"]["severity"]],
+        ["SECRET", "critical"]
+    );
+    assert_eq!(
+        sent("/v2/enqueue", &key, &applied).await.0,
+        "POST /v2/change/enqueue"
+    );
+
+    let (_, begun) = sent("/api/v2/alerts", &[], &firing).await;
+    let (_, ended) = sent("/api/v2/alerts", &[], &resolved).await;
+    assert_eq!(begun[0]["labels"], ended[0]["labels"]);
+    assert!(begun[0]["endsAt"].as_str().unwrap().starts_with("2027-"));
+    assert_eq!(ended[0]["endsAt"], ended[0]["startsAt"]);
+}
+
+#[tokio::test]
+async fn a_rejection_has_the_reason_of_the_receiver_but_not_its_address() {
+    let mut member = Member::start(brisk());
+    let server = hook(&member, "chat").await;
+    member.applied("chat", 1);
+    let reason = serde_json::json!({"message": "/SECRET is archived"});
+    server.serve("POST /SECRET", 400, reason).await;
+    assert!(
+        member
+            .dropped()
+            .await
+            .contains("it returned 400: /… is archived")
+    );
+}

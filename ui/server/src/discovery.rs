@@ -82,7 +82,12 @@ async fn discover(issuer: &str) -> Result<Provider, Box<dyn std::error::Error + 
     };
     let response = fetcher.call(call).await?;
     if response.status != 200 {
-        return Err(format!("it returned status {}", response.status).into());
+        return Err(format!(
+            "it returned status {}{}",
+            response.status,
+            response.explanation()
+        )
+        .into());
     }
     let metadata: Metadata = serde_json::from_slice(&response.body)?;
     if metadata.issuer != issuer {
