@@ -2,7 +2,7 @@
 
 use std::future::Future;
 use std::path::PathBuf;
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 
 use kelson_model::agent::AgentDescription;
 use kelson_model::capability::Capability;
@@ -42,6 +42,7 @@ pub struct Agent {
     proxy: JoinSet<std::convert::Infallible>,
     isolation: Isolation,
     layout: Layout,
+    launcher: Weak<Launcher>,
 }
 
 impl Agent {
@@ -127,6 +128,7 @@ impl Agent {
             proxy,
             isolation: prepared.launcher.isolation.clone(),
             layout: prepared.launcher.layout.clone(),
+            launcher: Arc::downgrade(&prepared.launcher),
         })
     }
 
@@ -161,6 +163,9 @@ impl Agent {
             let _ = (&mut self.supervisor).await;
         }
         self.connection.abort();
+        if let Some(launcher) = self.launcher.upgrade() {
+            launcher.restore_test.preempt().await;
+        }
         self.proxy.shutdown().await;
         if mode == ShutdownMode::StopTasks {
             proxy::stop(self.layout.root());

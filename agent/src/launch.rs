@@ -46,6 +46,7 @@ use crate::record::{
     RunningRecord, SPEC, Spec, SpecRecord, WORK, read_bounded, read_record, replace_record,
 };
 use crate::restart::{clear_run, finished_steps};
+use crate::restore_test::TestSlot;
 use crate::restricted_ports::{self, RestrictedPorts};
 use crate::secrets::Secrets;
 use crate::shim_binary;
@@ -85,8 +86,7 @@ pub(crate) struct Launcher {
     pub(crate) cluster: Arc<ClusterConfig>,
     pub(crate) disk_usages: DiskUsages,
     pub(crate) cooldowns: Cooldowns,
-    /// Held while a restore test runs or is removed.
-    pub(crate) restore_test: tokio::sync::Mutex<()>,
+    pub(crate) restore_test: TestSlot,
     start_permits: Semaphore,
     /// Released only once nothing can write to the data directory any more.
     _lock: DirectoryLock,
@@ -139,7 +139,7 @@ impl Launcher {
                 range: PortRange { first, last },
             },
             restricted_ports: RestrictedPorts::new(config),
-            restore_test: tokio::sync::Mutex::default(),
+            restore_test: TestSlot::default(),
             start_permits: Semaphore::new(MAX_CONCURRENT_STARTS),
             _lock: lock,
         }

@@ -1,7 +1,8 @@
 //! Watches the node's resources, and relieves pressure.
 //!
 //! *Flow*: for each resource, read its level periodically. When it is low, or about to be,
-//! collect garbage; if that is not enough, measure the tasks, evict one, and wait until it is gone.
+//! end a restore test and collect garbage; if that is not enough, measure the tasks, evict one, and
+//! wait until it is gone.
 //! *Guarantees*: it needs no control plane, and never deletes a volume's data.
 //! *Caveats*: a task that uses up the threshold between two readings fills the disk briefly.
 
@@ -181,6 +182,7 @@ impl Monitor {
                 .take_if(|it| !shortage.is_low && it.0.elapsed() > COOLDOWN);
             self.publish(resource, reading, &shortage);
             if is_short(reading) {
+                self.launcher.restore_test.preempt().await;
                 if resource != Resource::Memory
                     && shortage
                         .collected

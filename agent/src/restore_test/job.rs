@@ -4,7 +4,8 @@
 //! and the checks or the test's command must pass. If the checks do not, the same start is tried on
 //! empty volumes: only if that passes is the data at fault, and not the missing network.
 //!
-//! *Guarantees*: everything is removed before the verdict is sent, and also if the stream ends.
+//! *Guarantees*: everything is removed before the verdict is sent, and also if the stream ends
+//! or the test is preempted.
 
 use std::io;
 use std::sync::Arc;
@@ -60,8 +61,10 @@ pub(crate) async fn serve(
     stream.accept().await?;
     // A task of its own, so that it can clean up. Dropping the receiver cancels it.
     let (wanted, _receiver) = watch::channel(());
+    let own = Arc::clone(&launcher);
+    let preempted = own.restore_test.preempted.notified();
     let run = tokio::spawn(async move {
-        let _turn = launcher.restore_test.lock().await;
+        let _turn = launcher.restore_test.turn.lock().await;
         let tester = Tester {
             launcher: &launcher,
             cache: Layout::new(launcher.volumes.scratch_root()),
@@ -77,7 +80,10 @@ pub(crate) async fn serve(
         }
         outcome
     });
-    let verdict = run.await.map_err(StreamError::failed)?;
+    let verdict = tokio::select! {
+        ended = run => ended.map_err(StreamError::failed)?,
+        () = preempted => Err("the agent is short of memory or disk, or is stopping".to_owned()),
+    };
     let verdict = serde_json::to_vec(&verdict.map_err(StreamError::unavailable)?);
     stream
         .send(verdict.map_err(StreamError::failed)?.into())

@@ -6,8 +6,10 @@
 mod cleanup;
 mod confinement;
 mod job;
+mod slot;
 mod task_copy;
 
 pub(crate) use cleanup::remove_leftovers;
 pub(crate) use confinement::installation_of;
 pub(crate) use job::serve;
+pub(crate) use slot::TestSlot;

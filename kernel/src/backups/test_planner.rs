@@ -115,7 +115,8 @@ pub(super) fn refresh(
     if test.due.is_none() && status.last.is_some() {
         test.due = next_test(test, now);
     }
-    test.late = test.waiting.is_some() && overdue(test, now) > LATE_AFTER;
+    let is_idle = test.late || test.running.is_none();
+    test.late = is_idle && test.waiting.is_some() && overdue(test, now) > LATE_AFTER;
 }
 
 fn next_test(test: &BackupTestStatus, now: WallTime) -> Option<WallTime> {

@@ -317,7 +317,7 @@ fn show(context: &Context, rows: Vec<BackupStatus>, awaited: Option<Work>) -> Re
                 problems.push(say(format!("has not run: {why}")))
             }
             (_, Some(error), _) => problems.push(say(format!("failed: {error}"))),
-            (Some(why), ..) => notes.push(say(format!("waits: {why}"))),
+            (Some(why), ..) => notes.push(say(format!("has not run: {why}"))),
             (None, None, last) => notes.extend(last.as_ref().and_then(|it| {
                 let what = match it.result {
                     RestoreResult::FilesOnly => "restored only the files",
