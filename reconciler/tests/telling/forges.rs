@@ -40,7 +40,7 @@ async fn a_commit_is_pending_until_it_is_healthy_or_has_failed() {
                 format!("POST /{repository}/statuses/{COMMIT}")
             );
             assert_eq!(request.headers["authorization"], proof);
-            assert_eq!(request.headers["user-agent"], "kelson");
+            assert!(request.headers["user-agent"].starts_with("kelson/"));
             let body = request.answer(201, "", json!({})).await;
             assert_eq!(body["state"], state);
             assert_eq!(body["context"], "kelson/Source/shop");

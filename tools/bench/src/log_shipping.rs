@@ -124,10 +124,10 @@ fn forwarding(state: &Path, tasks: &Path, port: u16) -> String {
         main_queue(queue.type="FixedArray" queue.size="100000" queue.dequeueBatchSize="4096")
         module(load="imfile")
         template(name="labelled" type="string"
-            string="<14>1 %timestamp:::date-rfc3339% node web tsk_1 stdout [kelson@32473 {labels}] %msg%")
+            string="<14>1 %timestamp:::date-rfc3339% node web 1 stdout [kelson@32473 {labels}] %msg%")
         input(type="imfile" file="{}/*/logs/stdout.log" tag="web")
         if $inputname == "imfile" then action(type="omfwd" target="127.0.0.1" port="{port}"
-            protocol="tcp" tcp_framing="octet-counted" template="labelled")"#,
+            protocol="tcp" template="labelled")"#,
         state.display(),
         tasks.display()
     )

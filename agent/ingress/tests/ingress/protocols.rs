@@ -155,7 +155,7 @@ async fn responses_keep_their_length_and_a_truncated_one_stays_incomplete() {
 /// Reads HTTP/2 frames until a stream ends, and returns its ID.
 async fn ended_stream(socket: &mut tokio::net::TcpStream) -> [u8; 4] {
     use tokio::io::AsyncReadExt as _;
-    socket.read_exact(&mut [0; 24]).await.unwrap();
+    until(socket, "SM\r\n\r\n").await;
     loop {
         let mut head = [0; 9];
         socket.read_exact(&mut head).await.unwrap();

@@ -148,3 +148,27 @@ fn oversized_entries_and_headers_are_rejected() {
         );
     }
 }
+
+#[test]
+fn a_directory_without_an_entry_keeps_the_mode_of_the_layer_below() {
+    let base = archive(&["home/", "home/app/", "gone/", "again/"]);
+    let upper = archive(&["home/app/a=1", "new/a=1", "gone/a=1"]);
+    let top = archive(&[".wh.gone="]);
+    let node = Node::new();
+    let pull = |layers: &[&[u8]]| node.pull(&tag(&Content::of(layers).serve())).unwrap();
+    let mode = |image: &kelson_images::Image, path: &str| {
+        let topmost = image
+            .layers
+            .iter()
+            .find_map(|it| fs::metadata(it.join(path)).ok());
+        topmost.unwrap().mode()
+    };
+    let (whole, alone) = (pull(&[&base, &upper, &top]), pull(&[&upper]));
+    for path in ["home", "home/app"] {
+        assert_eq!(mode(&whole, path), mode(&whole, "again"));
+        assert_eq!(mode(&alone, path), 0o40755);
+    }
+    assert_ne!(mode(&whole, "again"), 0o40755);
+    assert_eq!(mode(&whole, "new"), 0o40755);
+    assert!(!whole.layers[0].join("gone").is_dir());
+}

@@ -252,3 +252,21 @@ async fn a_component_comes_from_a_url_or_a_repository_within_its_limit() {
         );
     }
 }
+
+#[test]
+fn a_refusal_has_the_reason_of_the_registry_but_not_the_password() {
+    let registry = MockServer::start(|_| {
+        Response::ok(r#"{"errors": [{"message": "hunter2 failed the scan"}]}"#).with_status(412)
+    })
+    .unwrap();
+    let secret = format!("{} u:hunter2", registry.address());
+    let error = Node::new()
+        .pull_as(&tag(&registry), "shop", &secret)
+        .unwrap_err();
+    assert!(
+        error
+            .to_string()
+            .contains("412 Precondition Failed: … failed the scan"),
+        "{error}"
+    );
+}

@@ -97,10 +97,12 @@ fn records_arrive_over_https_with_their_labels_times_and_valid_text() {
     let expected = json!({
         "body": "one", "time": 1_000_000_000, "trace": "", "cluster": "prod", "host.name": "node 1",
         "service.name": "web", "service.namespace": "shop", "log.iostream": "stdout",
+        "service.instance.id": "tsk_1/stdout",
         "kelson.type": "tasks", "kelson.namespace": "shop", "kelson.workload": "web",
         "kelson.task": "tsk_1", "kelson.stream": "stdout",
     });
     assert_eq!(rows[0], expected);
+    assert_eq!(rows[1]["time"], 1_000_000_005);
     assert_eq!(rows[2]["time"], 2_000_000_000);
 }
 
@@ -124,42 +126,63 @@ fn retryable_statuses_lose_nothing_and_retry_after_is_honored() {
 }
 
 #[test]
-fn rejected_records_are_counted_and_not_retried() {
-    let Some(receiver) = Receiver::start("400") else {
+fn only_the_rejected_records_are_dropped() {
+    let Some(receiver) = Receiver::start("ok") else {
         return;
     };
     let node = Node::new();
     let log = node.log("tsk_1", "shop");
+    node.sink(&[("url", &format!("{}/otlp", receiver.url))]);
+    for (round, (mode, reason)) in (1..).zip([
+        ("ok", "bad lines are rejected"),
+        ("strict", "a line is bad"),
+        ("loki", "for stream"),
+    ]) {
+        receiver.set_mode(mode);
+        log.write("a\na\nbad\na\n");
+        let status = node.until(|it| it.sent_records == 3 * round && it.dropped_records == round);
+        assert!(status.drop_reason.unwrap().ends_with(reason));
+    }
+    assert_eq!(receiver.text(), "a\n".repeat(9));
+    let times = receiver
+        .rows("received")
+        .into_iter()
+        .map(|it| it["time"].as_u64());
+    assert_eq!(std::collections::BTreeSet::from_iter(times).len(), 9);
+}
+
+#[test]
+fn a_status_that_an_empty_request_gets_too_drops_nothing() {
+    let Some(receiver) = Receiver::start("400") else {
+        return;
+    };
+    let node = Node::new();
+    node.log("tsk_1", "shop").write(lines(0..20));
     node.sink(&[("url", &receiver.url)]);
-    log.write(lines(0..20));
-    node.until(|it| it.dropped_records == 20 && it.dropped_bytes == 2000);
+    for status in ["400", "403", "500"] {
+        receiver.set_mode(status);
+        node.fails_with(&format!("answered {status}"));
+    }
     receiver.set_mode("ok");
-    log.write("a\nbad\nb\n");
-    let status = node.until(|it| it.sent_records == 2 && it.dropped_records == 21);
-    assert!(
-        status
-            .drop_reason
-            .unwrap()
-            .ends_with("bad lines are rejected")
-    );
-    assert_eq!(receiver.text(), "a\nb\n");
+    assert_eq!(node.until(|it| it.sent_records == 20).dropped_records, 0);
+    assert_eq!(receiver.text(), lines(0..20));
 }
 
 #[test]
 fn a_sink_with_nothing_left_to_send_recovers_with_its_receiver() {
-    let Some(receiver) = Receiver::start("500") else {
+    let Some(receiver) = Receiver::start("strict") else {
         return;
     };
     let node = Node::new();
-    node.log("tsk_1", "shop").write(lines(0..1));
+    node.log("tsk_1", "shop").write("bad\n");
     node.sink(&[("url", &receiver.url)]);
-    node.fails_with("answered 500");
+    node.fails_with("answered 400");
     receiver.set_mode("401");
     node.fails_with("answered 401");
     receiver.set_mode("ok");
     let status = node.until(|it| it.error.is_none());
     assert_eq!((status.sent_records, status.dropped_records), (0, 1));
-    assert!(status.drop_reason.unwrap().contains("answered 500"));
+    assert!(status.drop_reason.unwrap().contains("answered 400"));
     assert_eq!(receiver.text(), "");
 }
 
@@ -187,13 +210,12 @@ fn an_expired_token_neither_drains_the_queue_nor_appears_in_the_status() {
         ("url", &receiver.url),
         ("headers", "Authorization: Bearer expired-token"),
     ]);
-    node.until(|it| it.dropped_records >= 3);
     node.fails_with("401 Unauthorized: unknown token Bearer …");
     node.sink(&[
         ("url", &receiver.url),
         ("headers", "Authorization: Bearer current-token"),
     ]);
-    node.until(|_| receiver.text().ends_with(&lines(30..1000)));
+    node.until(|_| receiver.text() == lines(0..1000));
 }
 
 #[test]

@@ -16,7 +16,6 @@ def append(name, rows):
 
 class Handler(BaseHTTPRequestHandler):
     def do_POST(self):
-        assert self.path == "/v1/logs"
         assert self.headers["Content-Type"] == "application/x-protobuf"
         body = self.rfile.read(int(self.headers["Content-Length"]))
         records = [
@@ -32,7 +31,17 @@ class Handler(BaseHTTPRequestHandler):
         ]
         mode, token = Path("mode").read_text(), self.headers["Authorization"]
         append("requests", [time.monotonic()])
-        if mode.isdigit():
+        bad = sum(it["body"] == "bad" for it in records)
+        if not self.path.endswith("/v1/logs"):
+            self.answer(404, b"")
+        elif mode == "strict" and bad:
+            self.answer(400, b"a line is bad")
+        elif mode == "loki" and not records:
+            self.answer(422, b"")
+        elif mode == "loki" and bad:
+            append("received", [it for it in records if it["body"] != "bad"])
+            self.answer(400, f"total ignored: {bad} out of {len(records)} for stream".encode())
+        elif mode.isdigit():
             self.answer(int(mode), b"")
         elif mode == "small" and len(body) > 4000:
             self.answer(413, b"")

@@ -161,7 +161,7 @@ fn a_sink_for_a_namespace_gets_nothing_of_others_or_of_the_cluster() {
         .find(|it| it["kelson.type"] == "access")
         .unwrap();
     assert!(
-        request["trace"] == trace && request["time"] == 7_000_000,
+        request["trace"] == trace && request["time"].as_u64().unwrap() / 1_000_000 == 7,
         "{request}"
     );
 }

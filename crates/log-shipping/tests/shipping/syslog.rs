@@ -104,3 +104,25 @@ fn lines_in_the_socket_of_a_killed_receiver_are_sent_again() {
     rsyslog.listen().unwrap();
     node.until(|it| it.sent_records == 150 && rsyslog.messages().len() == 150);
 }
+
+#[test]
+fn plain_tcp_has_one_line_for_each_record_unless_octets_are_counted() {
+    let receive = |more: &[(&str, &str)]| {
+        let (listener, node) = (
+            std::net::TcpListener::bind("127.0.0.1:0").unwrap(),
+            Node::new(),
+        );
+        let url = format!("syslog+tcp://{}", listener.local_addr().unwrap());
+        node.log("tsk_1", "shop").write("a\0b\n\n");
+        node.sink(&[&[("url", url.as_str())], more].concat());
+        std::io::read_to_string(listener.accept().unwrap().0).unwrap()
+    };
+    let text = receive(&[]);
+    let bodies = text
+        .split_inclusive('\n')
+        .map(|it| it.split_once("] ").unwrap().1);
+    assert_eq!(Vec::from_iter(bodies), ["a b\n", " \n"]);
+    let counted = receive(&[("framing", "octet-counting")]);
+    let (length, rest) = counted.split_once(' ').unwrap();
+    assert!(rest[..length.parse().unwrap()].ends_with("] a\0b"));
+}

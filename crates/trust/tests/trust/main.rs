@@ -12,6 +12,7 @@ mod certificates;
 mod handshakes;
 mod interruptions;
 mod oidc;
+mod outbound;
 mod peers;
 mod recovery;
 mod stage;

@@ -97,6 +97,54 @@ fn a_token_names_a_person_and_their_groups() {
 }
 
 #[test]
+fn groups_may_be_nested_and_missing_ones_are_noticed() {
+    let issuer = Issuer::new("a");
+    let many = Vec::from_iter((0..600).map(|it| it.to_string()));
+    for (groups_claim, added, count, has_unlisted_groups) in [
+        ("groups", json!({}), 0, false),
+        ("groups", json!({"groups": many}), 600, false),
+        ("groups", json!({"_claim_names": {"groups": "a"}}), 0, true),
+        ("groups", json!({"hasgroups": true}), 0, true),
+        ("groups", json!({"groups": ["a", {"id": "b"}]}), 1, true),
+        (
+            "realm_access.roles",
+            json!({"realm_access": {"roles": ["a"]}}),
+            1,
+            false,
+        ),
+        (
+            "access.a.b.roles",
+            json!({"access": {"a.b": {"roles": "a"}}}),
+            1,
+            false,
+        ),
+        (
+            "https://a.test/groups",
+            json!({"https://a.test/groups": ["a"]}),
+            1,
+            false,
+        ),
+    ] {
+        let (mut all, base) = (added.clone(), claims());
+        for name in ["iss", "aud", "exp", "email"] {
+            all[name] = base[name].clone();
+        }
+        let expected = ExpectedClaims {
+            issuer: "https://id.example".to_owned(),
+            audience: "kelson".to_owned(),
+            name_claim: "email".to_owned(),
+            groups_claim: groups_claim.to_owned(),
+        };
+        let found = OidcIdentity::check(&issuer.token(&all), &expected, &issuer.keys()).unwrap();
+        assert_eq!(
+            (found.groups.len(), found.has_unlisted_groups),
+            (count, has_unlisted_groups),
+            "{added}"
+        );
+    }
+}
+
+#[test]
 fn what_a_token_is_refused_for_is_said_by_name() {
     let issuer = Issuer::new("a");
     let with = |claim: &str, value: Value| {

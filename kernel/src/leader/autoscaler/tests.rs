@@ -305,6 +305,18 @@ async fn a_query_follows_no_redirect_reads_a_bounded_response_and_quotes_no_cred
     let echo = |headers: HeaderMap| async move {
         json!({"error": headers["authorization"].to_str().unwrap()}).to_string()
     };
+    let tenant = |headers: HeaderMap| async move {
+        let is_named = headers.get("x-scope-orgid").is_some_and(|it| it == "shop");
+        (
+            StatusCode::UNAUTHORIZED,
+            if is_named {
+                "shop is unknown"
+            } else {
+                "no org id"
+            },
+        )
+    };
+    let flagged = json!({"isPartial": true, "data": {"resultType": "scalar", "result": [0, "0"]}});
     let partial =
         json!({"warnings": ["down"], "data": {"resultType": "scalar", "result": [0, "1"]}});
     let routes = axum::Router::new()
@@ -315,6 +327,8 @@ async fn a_query_follows_no_redirect_reads_a_bounded_response_and_quotes_no_cred
         )
         .route("/large/api/v1/query", any("x".repeat(100_000)))
         .route("/partial/api/v1/query", any(partial.to_string()))
+        .route("/flagged/api/v1/query", any(flagged.to_string()))
+        .route("/tenant/api/v1/query", any(tenant))
         .route("/page/api/v1/query", any("<html>"))
         .route("/login/api/v1/query", any(StatusCode::UNAUTHORIZED));
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
@@ -330,6 +344,13 @@ async fn a_query_follows_no_redirect_reads_a_bounded_response_and_quotes_no_cred
         ("moved", json!({}), "redirects are not followed"),
         ("large", json!({}), "exceeds 65536 bytes"),
         ("partial", json!({}), "may be partial"),
+        ("flagged?extra_label=a", json!({}), "is partial"),
+        ("tenant", json!({}), "401 Unauthorized: no org id"),
+        (
+            "tenant",
+            json!({"headers": "X-Scope-OrgID: shop"}),
+            ": … is unknown",
+        ),
         ("page", json!({}), "not a query result"),
         ("login", json!({}), "check its credentials"),
     ] {

@@ -38,6 +38,12 @@ pub struct Response {
 }
 
 impl Response {
+    /// Changes the status, and keeps the body.
+    #[must_use]
+    pub fn with_status(self, status: u16) -> Self {
+        Self { status, ..self }
+    }
+
     /// Status 200 with a body.
     pub fn ok(body: impl AsRef<[u8]>) -> Self {
         let body = body.as_ref().to_vec();
