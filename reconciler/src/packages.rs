@@ -79,7 +79,7 @@ pub(crate) fn changed_option(
             let (file, written) = (other.origin_of(pointer).file, document.pointer(pointer));
             let is_patch = match written {
                 Some(_) => !is_within(&file, &vendored),
-                None => plain.has_same_base(other),
+                None => plain.has_same_base(other, &vendored),
             };
             (is_patch && written != Some(value))
                 .then(|| format!("a patch changes {pointer} of {}", new.desired.key))

@@ -8,6 +8,11 @@ fn an_edited_immutable_option_is_named_in_the_plan_and_held_until_confirmed() {
     it.catalog
         .edit("tiny/package.yaml", "text: {", "text: {immutable: true, ")
         .unwrap();
+    let added = "{spec: {run: {env: {LABEL: \"of $(vars.text)\"}}}}";
+    let profile = format!("[dev.yaml], patches: [{{target: {{kind: Service}}, merge: {added}}}]");
+    it.catalog
+        .edit("tiny/profiles/production.yaml", "[dev.yaml]", &profile)
+        .unwrap();
     it.ok(
         &it.offline(),
         "install tiny --profile dev --catalog @ --set text=first --set cpus=0.02",
@@ -23,6 +28,12 @@ fn an_edited_immutable_option_is_named_in_the_plan_and_held_until_confirmed() {
             .ok(&["plan", it.repo.path().to_str().unwrap()])
             .unwrap()
     };
+    let plan = plan_after("dev.yaml", "production.yaml");
+    assert!(
+        plan.contains("LABEL") && !plan.contains("immutable"),
+        "{plan}"
+    );
+    plan_after("production.yaml", "dev.yaml");
     let plan = plan_after("0.02", "0.03");
     assert!(!plan.contains("immutable"), "{plan}");
     let plan = plan_after("first", "second");

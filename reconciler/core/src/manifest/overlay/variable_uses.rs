@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use serde_json::Value;
 
+use super::bases::is_within;
 use super::variables::VARIABLE_PREFIX;
 use crate::manifest::loading::commit::LoadedObject;
 use crate::manifest::pointer;
@@ -16,9 +17,14 @@ impl LoadedObject {
         self.layers.iter().flat_map(|it| it.files())
     }
 
-    /// Whether both were rendered from the same text.
-    pub fn has_same_base(&self, other: &Self) -> bool {
-        self.text == other.text
+    /// Whether both were rendered from the same text, and the same overlays of those in `folder`.
+    pub fn has_same_base(&self, other: &Self, folder: &str) -> bool {
+        let inner = |object: &Self| {
+            let overlays = object.layers.iter().flat_map(|it| it.overlays());
+            let overlays = overlays.filter(|it| is_within(&it.path, folder));
+            Vec::from_iter(overlays.map(|it| it.text.clone()))
+        };
+        self.text == other.text && inner(self) == inner(other)
     }
 
     /// The text of a variable, and the file of the overlay whose value takes precedence.
