@@ -2,7 +2,7 @@ apiVersion: kelson/v1
 kind: Package
 metadata: {name: cassandra}
 spec:
-  version: 2.0.0
+  version: 2.1.0
   description: A replicated wide-column database.
   homepage: https://cassandra.apache.org
   license: Apache-2.0
@@ -23,6 +23,7 @@ spec:
       description: Memory limit of each node, in Mi or Gi. The heap gets half, up to 31Gi.
     disk: {type: bytes, description: Size of each node's volume.}
     ringDelaySeconds: {type: integer, minimum: 3, description: How long a joining or leaving node waits for gossip to reach the others.}
+    repairInterval: {type: duration, description: "Time between the repairs of each node. Keep it well below `gc_grace_seconds`; 0s disables them."}
     jvmOptions: {type: string, description: "JVM flags, separated by spaces."}
     config: {type: string, description: "Further lines of cassandra.yaml, such as `concurrent_writes: 64`."}
     racks: {type: string, enum: [zone, member], immutable: true, description: "What a new member's rack is named after. Replicas go to different racks."}

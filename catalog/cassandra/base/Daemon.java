@@ -282,7 +282,8 @@ public final class Daemon extends CassandraDaemon {
         static String scrape() throws IOException {
             var text = new ByteArrayOutputStream();
             new PrometheusTextFormatWriter(false).write(text, PrometheusRegistry.defaultRegistry.scrape());
-            return text.toString(UTF_8);
+            long repaired = new File("data/repaired").lastModified() / 1000;
+            return text.toString(UTF_8) + "cassandra_repair_last_success_timestamp_seconds " + repaired + "\n";
         }
     }
 

@@ -9,6 +9,7 @@ x-run: &run
     NAME: "$(vars.name)"
     MEMORY: "$(vars.memory)"
     RING_DELAY: "$(vars.ringDelaySeconds)"
+    REPAIR_INTERVAL: "$(vars.repairInterval)"
     JVM_OPTIONS: "$(vars.jvmOptions)"
     RACKS: "$(vars.racks)"
     TLS: "$(vars.tls)"
@@ -16,6 +17,7 @@ x-run: &run
     PASSWORD: {secretRef: "$(vars.name)-password"}
   files:
     - {path: node.py, source: ./node.py}
+    - {path: repairs.py, source: ./repairs.py}
     - {path: snapshots.py, source: ./snapshots.py}
     - {path: Daemon.java, source: ./Daemon.java}
     - {path: modules.options, source: ./modules.options}

@@ -24,6 +24,7 @@ from http.client import HTTPConnection, HTTPException
 from pathlib import Path
 from typing import Any
 
+import repairs
 import snapshots
 
 ENV = os.environ
@@ -256,6 +257,9 @@ def serve() -> None:
         *replacing,
         *ENV["JVM_OPTIONS"].split(),
     ]
+    if (interval := repairs.seconds(ENV["REPAIR_INTERVAL"])) and os.fork() == 0:
+        count = len(members("STORAGE"))
+        repairs.follow_schedule(nodetool(*repairs.ARGUMENTS), interval, ORDINAL / count)
     os.execv(JAVA[0], [*JAVA, *options, "kelson.Daemon"])
 
 

@@ -11,6 +11,7 @@ spec:
     memory: 1Gi
     disk: 1Gi
     ringDelaySeconds: 4
+    repairInterval: 72h
     jvmOptions: -XX:TieredStopAtLevel=1 -XX:+UseSerialGC -Xshare:auto
     config: ""
     racks: zone

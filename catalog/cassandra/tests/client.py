@@ -101,6 +101,14 @@ def ring(*racks):
     assert {it["rack"] for it in found} == set(racks), found
 
 
+def repaired():
+    """Each member has coordinated a successful repair."""
+    session = connect()
+    query = "SELECT coordinator, status FROM system_distributed.repair_history"
+    while len({it.coordinator for it in session.execute(query) if it.status == "SUCCESS"}) < NODES:
+        time.sleep(5)
+
+
 def restricted():
     admin = connect()
     admin.execute("CREATE ROLE reader WITH LOGIN = true AND PASSWORD = 'example'")

@@ -17,7 +17,8 @@ spec:
     - upgrade: {tls: accept}
     # From here on, a member becomes ready only if the other one reaches it.
     - upgrade: {nodes: 2}
-    - upgrade: {tls: prefer}
+    - upgrade: {tls: prefer, repairInterval: 1m}
     - check: [ring, node-0, node-1]
     - check: [read]
-    - upgrade: {tls: require, authentication: true}
+    - check: [repaired]
+    - upgrade: {tls: require, authentication: true, repairInterval: 72h}
