@@ -376,7 +376,8 @@ fn a_backup_is_first_taken_when_healthy_and_then_daily_unless_it_is_manual() {
             message: String::new(),
         }],
     );
-    assert_eq!(leader.run_at(2, &[]), "0 expire 1 expire");
+    assert_eq!(leader.run_at(2, &[]), "");
+    assert_eq!(leader.run_at(3, &[]), "0 expire 1 expire");
     assert_eq!(leader.run_at(DAY - 1, &[]), "");
     assert_eq!(leader.run_at(DAY, &[]), "0 expire 1 expire");
     leader.set_backup(json!({"store": "offsite", "schedule": "manual"}));

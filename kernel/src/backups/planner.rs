@@ -31,6 +31,8 @@ use super::test_planner::{self, Tests};
 const MINUTE: u64 = 60_000;
 const HOUR: u64 = 60 * MINUTE;
 const SCRUB_INTERVAL: u64 = 24 * HOUR;
+/// A backup that is requested right after a deployment is then the first, and not a duplicate.
+const FIRST_BACKUP_DELAY: u64 = 15_000;
 const FIRST_RETRY: Duration = Duration::from_secs(10);
 const MAX_RETRY: Duration = Duration::from_secs(15 * 60);
 /// A scrub reads much, and damage does not heal by itself.
@@ -227,7 +229,8 @@ impl BackupPlanner {
                 && state.cluster_version >= TESTS_SINCE
                 && is_healthy(state, owner, &target)
             {
-                status.due = status.due.map(|it| it.min(now));
+                let first = WallTime(now.0.saturating_add(FIRST_BACKUP_DELAY));
+                status.due = status.due.map(|it| it.min(first));
             }
             // An older backup cannot decrypt the secrets that use a newer key.
             if owner.kind == CLUSTER && record.repository.key != key {
