@@ -213,14 +213,16 @@ test("failed backups are listed first, with their error @slow", async ({ page })
   const status = { object, volume: "data", store: "offsite", schedule: "", late: false, served: 0 };
   const last = { time: "2020-01-01T00:00:00Z", method: "dump", size: "2Gi" };
   const items = [
-    { ...status, slot: 0, last },
+    { ...status, slot: 0, last, test: { last: { time: last.time, result: "passed" } } },
     { ...status, slot: 1, error: "the store is full" },
+    { ...status, slot: 2, last, test: { error: "it exited with status 3" } },
   ];
   await page.route("**/v1/backups/status*", (route) => route.fulfill({ json: { items } }));
   await page.goto("/ui/volumes");
   await expect(rows(page, "Backups")).toHaveText([
     /slot 1.*Failed.*store is full/,
-    /slot 0.*Complete.*ago.*dump.*2 GiB/,
+    /slot 2.*Complete.*Test failed.*status 3/,
+    /slot 0.*Complete.*ago.*Passed.*ago.*dump.*2 GiB/,
   ]);
   await checkAccessibility(page);
 });

@@ -226,6 +226,23 @@ export interface paths {
         patch?: never;
         trace?: never;
     };
+    "/v1/backups/dump": {
+        parameters: {
+            query?: never;
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        /** Download a dump */
+        get: operations["get_backups_dump"];
+        put?: never;
+        post?: never;
+        delete?: never;
+        options?: never;
+        head?: never;
+        patch?: never;
+        trace?: never;
+    };
     "/v1/backups/status": {
         parameters: {
             query?: never;
@@ -1615,6 +1632,9 @@ export interface components {
             /** Format: uint32 */
             transfers?: number;
         };
+        AcceptRepository: {
+            object: components["schemas"]["ObjectKeyInput"];
+        };
         AccessAnswer: {
             /** Format: uint64 */
             revision: number;
@@ -1801,10 +1821,12 @@ export interface components {
         };
         Backup: {
             cluster: string;
+            file?: string | null;
             id: string;
             method: components["schemas"]["BackupMethod"];
             object: components["schemas"]["ObjectKey"];
             role?: string | null;
+            run?: components["schemas"]["BackupRun"] | null;
             size?: components["schemas"]["Bytes"] | null;
             /** Format: uint32 */
             slot: number;
@@ -1826,11 +1848,26 @@ export interface components {
         };
         /** @enum {string} */
         BackupMethod: "live" | "quiesced" | "dump" | "snapshot";
+        BackupOrigin: {
+            dump: string | null;
+            object: components["schemas"]["ObjectKey"];
+            volume: string;
+        };
+        BackupOriginInput: {
+            dump?: string | null;
+            object: components["schemas"]["ObjectKeyInput"];
+            volume: string;
+        };
         BackupProgress: {
             /** Format: uint64 */
             done: number;
             /** Format: uint64 */
             total: number;
+        };
+        BackupRun: {
+            id: string;
+            /** Format: uint */
+            volumes: number;
         };
         BackupStatus: {
             due: components["schemas"]["WallTime"] | null;
@@ -1845,12 +1882,25 @@ export interface components {
             /** Format: uint32 */
             slot: number | null;
             store: string;
+            test: components["schemas"]["BackupTestStatus"];
             volume: string;
         };
         BackupStatusList: {
             apiVersion: string;
             items: components["schemas"]["BackupStatus"][];
             kind: string;
+        };
+        BackupTestStatus: {
+            due: components["schemas"]["WallTime"] | null;
+            error: string | null;
+            last: components["schemas"]["CompletedRestore"] | null;
+            late: boolean;
+            /** Format: uint64 */
+            passedGeneration: number;
+            running: components["schemas"]["RunningTest"] | null;
+            schedule: string;
+            served: components["schemas"]["Index"];
+            waiting: string | null;
         };
         Beginning: {
             cluster: string;
@@ -1968,6 +2018,12 @@ export interface components {
             id: string;
             method: components["schemas"]["BackupMethod"];
             size: components["schemas"]["Bytes"];
+            time: string;
+        };
+        CompletedRestore: {
+            backup: string;
+            note: string | null;
+            result: components["schemas"]["RestoreResult"];
             time: string;
         };
         /** @enum {string} */
@@ -3336,7 +3392,11 @@ export interface components {
         } | {
             undoRollout: components["schemas"]["UndoRollout"];
         } | {
+            acceptRepository: components["schemas"]["AcceptRepository"];
+        } | {
             createBackup: components["schemas"]["CreateBackup"];
+        } | {
+            testBackup: components["schemas"]["TestBackup"];
         } | {
             setOverride: components["schemas"]["SetOverride"];
         } | {
@@ -3398,6 +3458,7 @@ export interface components {
             backups: components["schemas"]["Backup"][];
             replaced: string[];
             request: components["schemas"]["RestoreVolumes"];
+            steps?: string[];
             stopped: string[];
         };
         RestoreQuery: {
@@ -3411,8 +3472,12 @@ export interface components {
             store?: string | null;
             to?: components["schemas"]["AgentId"] | null;
             volume?: string | null;
+            withoutDependencies?: boolean;
         };
+        /** @enum {string} */
+        RestoreResult: "restored" | "passed" | "filesOnly";
         RestoreVolumes: {
+            dependencies?: components["schemas"]["RestoredObject"][];
             emptied: number[];
             from: components["schemas"]["Namespace"];
             object: components["schemas"]["ObjectKey"];
@@ -3421,6 +3486,7 @@ export interface components {
             volumes: components["schemas"]["RestoredVolume"][];
         };
         RestoreVolumesInput: {
+            dependencies?: components["schemas"]["RestoredObjectInput"][];
             emptied: number[];
             from: components["schemas"]["Namespace"];
             object: components["schemas"]["ObjectKeyInput"];
@@ -3433,9 +3499,20 @@ export interface components {
             before: unknown;
             path: string;
         };
+        RestoredObject: {
+            emptied: number[];
+            object: components["schemas"]["ObjectKey"];
+            volumes: components["schemas"]["RestoredVolume"][];
+        };
+        RestoredObjectInput: {
+            emptied: number[];
+            object: components["schemas"]["ObjectKeyInput"];
+            volumes: components["schemas"]["RestoredVolumeInput"][];
+        };
         RestoredVolume: {
             backup: string;
             name: string;
+            origin?: components["schemas"]["BackupOrigin"] | null;
             /** Format: uint32 */
             slot: number;
             store: string;
@@ -3443,6 +3520,7 @@ export interface components {
         RestoredVolumeInput: {
             backup: string;
             name: string;
+            origin?: components["schemas"]["BackupOriginInput"] | null;
             /** Format: uint32 */
             slot: number;
             store: string;
@@ -3520,6 +3598,10 @@ export interface components {
         };
         /** @enum {string} */
         RolloutState: "progressing" | "complete" | "rolledBack" | "paused";
+        RunningTest: {
+            agent: components["schemas"]["AgentId"] | null;
+            task: components["schemas"]["TaskId"] | null;
+        };
         ScaleCondition: {
             message: string;
             reason: string;
@@ -3882,6 +3964,9 @@ export interface components {
         };
         /** @enum {string} */
         TaskState: "staging" | "starting" | "running" | "stopping" | "finished" | "failed" | "killed" | "lost";
+        TestBackup: {
+            object: components["schemas"]["ObjectKeyInput"];
+        };
         TextChange: {
             after: string;
             before: string;
@@ -3948,7 +4033,7 @@ export interface components {
         };
         ToldCode: string;
         /** @enum {string} */
-        TransferPhase: "copying" | "switching" | "complete" | "failed";
+        TransferPhase: "copying" | "switching" | "loading" | "reverting" | "complete" | "failed";
         TransferView: {
             /** Format: uint64 */
             copyMillis: number | null;
@@ -4638,6 +4723,39 @@ export interface operations {
                 };
                 content: {
                     "application/json": components["schemas"]["BackupList"];
+                };
+            };
+            /** @description Error */
+            default: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["ErrorReport"];
+                };
+            };
+        };
+    };
+    get_backups_dump: {
+        parameters: {
+            query?: {
+                namespace?: string;
+                store?: string;
+                backup?: string;
+            };
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        requestBody?: never;
+        responses: {
+            /** @description Success */
+            200: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/octet-stream": unknown;
                 };
             };
             /** @description Error */

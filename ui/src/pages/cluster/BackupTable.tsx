@@ -1,4 +1,4 @@
-import { DatabaseBackup } from "lucide-react";
+import { DatabaseBackup, FlaskConical } from "lucide-react";
 import { ActionButton } from "@/actions/ActionButton";
 import type { Action } from "@/actions/action";
 import { nameOf } from "@/actions/objects";
@@ -28,6 +28,38 @@ function backUp(object: ObjectKey): Action {
       request: () => ({ createBackup: { object } }),
     }),
   };
+}
+
+function testBackup(object: ObjectKey): Action {
+  return {
+    label: "Test",
+    icon: FlaskConical,
+    title: `Test the backups of ${nameOf(object)}`,
+    done: `Requested a restore test of ${nameOf(object)}`,
+    namespace: object.namespace,
+    propose: async () => ({
+      effect: (
+        <p>
+          Its newest backups are restored into scratch space, and a copy of its task starts on them
+          without a network. The running tasks and their data are not changed.
+        </p>
+      ),
+      request: () => ({ testBackup: { object } }),
+    }),
+  };
+}
+
+const RESULTS: Record<Schemas["RestoreResult"], [string, Tone]> = {
+  restored: ["Restored", "ok"],
+  passed: ["Passed", "ok"],
+  filesOnly: ["Files only", "warn"],
+};
+
+function restoreOf({ test }: Status): [string, Tone] {
+  if (test?.running) return ["Testing", "info"];
+  if (test?.error) return ["Test failed", "bad"];
+  if (test?.late) return ["Test late", "bad"];
+  return test?.last ? RESULTS[test.last.result] : ["Never", "muted"];
 }
 
 function stateOf({ running, error, late, paused, last }: Status): [string, Tone] {
@@ -63,6 +95,19 @@ const COLUMNS: Column<Status>[] = [
     },
   },
   { header: "Last", cell: ({ last }) => <Time at={last?.time} /> },
+  {
+    header: "Last restore",
+    cell: (row) => {
+      const [label, tone] = restoreOf(row);
+      const { last, error, waiting } = row.test ?? {};
+      return (
+        <>
+          <Badge tone={tone}>{label}</Badge> {last && <Time at={last.time} />}{" "}
+          <Message text={error ?? waiting ?? last?.note} />
+        </>
+      );
+    },
+  },
   { header: "Method", wide: true, cell: ({ last }) => last?.method ?? "–" },
   {
     header: "Size",
@@ -75,11 +120,17 @@ const COLUMNS: Column<Status>[] = [
   {
     header: "Action",
     wide: true,
-    cell: ({ object, paused }) => !paused && <ActionButton action={backUp(object)} />,
+    cell: ({ object, paused, last }) => (
+      <>
+        {!paused && <ActionButton action={backUp(object)} />}{" "}
+        {last && <ActionButton action={testBackup(object)} />}
+      </>
+    ),
   },
 ];
 
-const urgency = ({ error, late }: Status) => Number(Boolean(error) || late);
+const urgency = ({ error, late, test }: Status) =>
+  Number(Boolean(error || late || test?.error || test?.late));
 
 export function BackupTable({ namespace }: { namespace?: string }) {
   const query = useApi("/v1/backups/status", { namespace });
