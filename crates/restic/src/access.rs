@@ -29,6 +29,9 @@ pub struct Access {
     pub is_control_plane: bool,
     /// Whether the repository has had a backup, and so must exist.
     pub is_used: bool,
+    /// Whether a reader may rebuild a damaged index. It is false for a `readOnly` store.
+    #[serde(default)]
+    pub is_writable: bool,
     /// What else the cluster knows of the repository.
     #[serde(default)]
     pub expected: Expected,
@@ -86,6 +89,7 @@ impl Access {
             location,
             is_control_plane: false,
             is_used: false,
+            is_writable: false,
             expected: Expected::default(),
             time: None,
             session_token: None,

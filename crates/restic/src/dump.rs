@@ -6,7 +6,8 @@ use kelson_model::backup_status::Backup;
 use tokio::io::{AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::time::timeout;
 
-use crate::error::Error;
+use crate::error::{Error, ErrorKind};
+use crate::output::is_absent;
 use crate::process::{Process, STALL_LIMIT, Watch, stalled};
 use crate::repository::Repository;
 
@@ -23,6 +24,24 @@ impl Repository {
         backup: &Backup,
         output: &mut (impl AsyncWrite + Unpin),
         mut report: impl FnMut(u64),
+    ) -> Result<(), Error> {
+        let mut written = 0;
+        let first = self.continue_dump(backup, output, &mut written, &mut report);
+        let Err(error) = first.await else {
+            return Ok(());
+        };
+        self.repair_for_read(error).await?;
+        self.continue_dump(backup, output, &mut written, &mut report)
+            .await
+    }
+
+    /// Writes what follows the first `written` bytes, and counts it.
+    async fn continue_dump(
+        &self,
+        backup: &Backup,
+        output: &mut (impl AsyncWrite + Unpin),
+        written: &mut u64,
+        report: &mut impl FnMut(u64),
     ) -> Result<(), Error> {
         let file = backup.file.as_ref();
         let file =
@@ -41,11 +60,28 @@ impl Repository {
                 if read.map_err(|_| stalled())?? == 0 {
                     return Ok::<(), Error>(());
                 }
-                output.write_all(&chunk).await?;
+                let skipped = usize::try_from(written.saturating_sub(length)).unwrap_or(usize::MAX);
                 length = length.saturating_add(chunk.len().try_into().unwrap_or(u64::MAX));
-                report(length);
+                let mut rest = chunk.get(skipped..).unwrap_or_default();
+                // Unlike `write_all`, this keeps the count exact if restic's error cancels it.
+                while !rest.is_empty() {
+                    let count = output.write_buf(&mut rest).await?;
+                    if count == 0 {
+                        return Err(Error::failed("the dump's reader has closed its input"));
+                    }
+                    *written = written.saturating_add(count.try_into().unwrap_or(u64::MAX));
+                    report(*written);
+                }
             }
         };
-        tokio::try_join!(process.finish(Watch::default()), copy).map(drop)
+        let finish = async {
+            process.finish(Watch::default()).await.map_err(|mut error| {
+                if error.kind == ErrorKind::Failed && is_absent(&error.message) {
+                    error.kind = ErrorKind::Damaged;
+                }
+                error
+            })
+        };
+        tokio::try_join!(finish, copy).map(drop)
     }
 }

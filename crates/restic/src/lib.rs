@@ -6,7 +6,7 @@
 //! only where nothing suggests a lost one or a wrong URL.
 //!
 //! *Assumes*: one writer for each repository at a time, which the leader arranges. Readers take no
-//! lock, so they also work on a full or read-only store.
+//! lock except to rebuild a damaged index, so they also work on a full or read-only store.
 
 mod access;
 mod bucket;

@@ -44,7 +44,11 @@ impl Repository {
             "--read-data-subset={}/{SCRUB_PARTS}",
             number % SCRUB_PARTS + 1
         );
-        self.run(&["check", "--quiet", "--no-lock", &part]).await?;
+        let check = ["check", "--quiet", "--no-lock", &part];
+        if let Some(error) = self.run(&check).await.err() {
+            self.repair_for_read(error).await?;
+            self.run(&check).await?;
+        }
         self.run_locked(&["prune", "--quiet"]).await.map(drop)
     }
 }

@@ -35,6 +35,21 @@ impl Repository {
         target: &str,
         progress: &Sender<BackupProgress>,
     ) -> Result<(), Error> {
+        let attempt = || self.restore_once(launcher, backup, target, progress);
+        let Err(error) = attempt().await else {
+            return Ok(());
+        };
+        self.repair_for_read(error).await?;
+        attempt().await
+    }
+
+    async fn restore_once(
+        &self,
+        launcher: &Launcher,
+        backup: &Backup,
+        target: &str,
+        progress: &Sender<BackupProgress>,
+    ) -> Result<(), Error> {
         progress.send_replace(BackupProgress {
             done: 0,
             total: backup.size.unwrap_or_default().0,

@@ -6,10 +6,11 @@
 //! needs the pack then fails, and the next backup stores its data again.
 
 use std::path::Path;
-use std::time::SystemTime;
+use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 use std::{fs, io};
 
 use serde_json::Value;
+use tokio::time::sleep;
 
 use crate::error::{Error, ErrorKind};
 use crate::output::{Summary, is_absent, is_bad_pack, unreadable_snapshot};
@@ -19,6 +20,8 @@ use crate::repository::Repository;
 
 /// `restic check` prints this after the packs, before it walks the trees of every snapshot.
 const AFTER_PACKS: &str = "check snapshots, trees and blobs";
+/// How long a rebuild of the index waits for a backup, or for that of another reader.
+const LOCK_WAIT: Duration = Duration::from_secs(120);
 
 impl Repository {
     /// Checks that the store has a snapshot's directory trees, and its packs with their sizes.
@@ -92,17 +95,51 @@ impl Repository {
         }
     }
 
-    /// Drops unreadable index files and lost packs from the index. It deletes no data.
+    /// Makes the index match the store's packs, and drops unreadable index files. It deletes no
+    /// data.
     pub(crate) async fn rebuild_index(&self, mut cause: Error) -> Result<(), Error> {
         tracing::warn!(repository = ?self.access, %cause, "rebuilding a repository's index");
         let arguments: &[&str] = match self.version >= REPAIR_SINCE {
             true => &["repair", "index", "--quiet"],
             false => &["rebuild-index", "--quiet"],
         };
-        self.run_locked(arguments).await.map(drop).map_err(|error| {
+        let (home, begun) = (self.home.clone(), Instant::now());
+        let rebuilt = async {
+            // An intact copy in the cache would hide a damaged file.
+            let evicted = tokio::task::spawn_blocking(move || {
+                let caches = fs::read_dir(home)?.flatten();
+                caches
+                    .filter(|it| it.file_type().is_ok_and(|it| it.is_dir()))
+                    .try_for_each(|it| evict(&it.path().join("index"), UNIX_EPOCH))
+            });
+            evicted.await.map_err(Error::failed)??;
+            loop {
+                match self.run_locked(arguments).await {
+                    Err(it) if it.kind == ErrorKind::Locked && begun.elapsed() < LOCK_WAIT => {
+                        // Two readers that start together must not stay in step.
+                        let jitter = u64::from(begun.elapsed().subsec_nanos() % 3000);
+                        sleep(Duration::from_millis(1000 + jitter)).await;
+                    }
+                    result => return result.map(drop),
+                }
+            }
+        };
+        rebuilt.await.map_err(|error| {
             cause.message += &format!("; cannot rebuild the index: {}", error.message);
             cause
         })
+    }
+
+    /// Rebuilds the index after a read has met damage, so that the read can be repeated once. The
+    /// index may be unreadable, or lack a pack that has returned.
+    ///
+    /// # Errors
+    /// `error`, if it has another cause or the store is read-only.
+    pub(crate) async fn repair_for_read(&self, error: Error) -> Result<(), Error> {
+        match error.kind == ErrorKind::Damaged && self.access.is_writable {
+            true => self.rebuild_index(error).await,
+            false => Err(error),
+        }
     }
 
     /// Removes a snapshot that is no valid backup. Returns `cause`, with a note if it remains.

@@ -112,6 +112,7 @@ impl Kernel {
             is_used,
             expected,
             time: Some(self.wall()),
+            is_writable: !spec.read_only,
             region: spec.region,
             ca: spec.ca,
             ..access

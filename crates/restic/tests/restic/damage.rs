@@ -90,6 +90,77 @@ async fn slow_data_backups_go_on_after_a_lost_pack_or_a_damaged_index() {
 }
 
 #[tokio::test]
+#[ignore = "slow: cargo xtask test --suite data"]
+async fn slow_data_readers_rebuild_a_damaged_index_unless_the_store_is_read_only() {
+    let mut site = Site::new();
+    site.back_up("content").await.unwrap();
+    let (backup, index) = (site.only_backup().await, site.path("store/shop_data/index"));
+    site.other_backup("index", "dump")
+        .await
+        .iter()
+        .for_each(|it| zero(it));
+    let before = files(&index);
+    assert_fails(site.restore(&backup).await, ErrorKind::Damaged);
+    assert_eq!(files(&index), before);
+    site.access.is_writable = true;
+    assert_eq!(site.restore(&backup).await.unwrap(), "content");
+
+    // This node has intact copies in its cache.
+    files(&index).iter().for_each(|it| zero(it));
+    site.execute(Operation::Scrub(0)).await.unwrap();
+
+    // A pack of a dump is away during a rebuild, and then returns.
+    let content = noise(64);
+    let packs = site.other_backup("data", &content).await;
+    let pack = packs
+        .iter()
+        .max_by_key(|it| it.metadata().unwrap().len())
+        .unwrap();
+    let dump = site
+        .execute(Operation::List)
+        .await
+        .unwrap()
+        .items
+        .pop()
+        .unwrap();
+    let (repository, mut output) = (site.open().await.unwrap(), Vec::new());
+    fs::rename(pack, site.path("away")).unwrap();
+    assert_fails(
+        repository.read_dump(&dump, &mut output, drop).await,
+        ErrorKind::Damaged,
+    );
+    fs::rename(site.path("away"), pack).unwrap();
+    output.clear();
+    repository
+        .read_dump(&dump, &mut output, drop)
+        .await
+        .unwrap();
+    assert!(output == content.as_bytes());
+}
+
+#[tokio::test]
+async fn a_dump_that_is_read_again_after_damage_repeats_no_byte() {
+    let mut site = Site::new();
+    site.open().await.unwrap().prepare().await.unwrap();
+    site.dump("one", "complete", async { Ok(()) })
+        .await
+        .unwrap();
+    site.access.is_writable = true;
+    site.access.user = Some(Arc::new(Script(
+        r#"case "$*" in *" dump "*) [ -e failed ] || {
+            : >failed; printf comp; echo "id 1f not found in repository" >&2; exit 1; };; esac
+        exec "$@""#,
+    )));
+    let (backup, mut output) = (site.only_backup().await, Vec::new());
+    let repository = site.open().await.unwrap();
+    repository
+        .read_dump(&backup, &mut output, drop)
+        .await
+        .unwrap();
+    assert_eq!(output, b"complete");
+}
+
+#[tokio::test]
 async fn a_snapshot_has_the_leaders_time_and_outlasts_an_outage_during_its_check() {
     let mut site = Site::new();
     site.access.time = Some(WallTime(1_700_000_000_000));
