@@ -139,7 +139,7 @@ impl Launcher {
                 range: PortRange { first, last },
             },
             restricted_ports: RestrictedPorts::new(config),
-            restore_test: TestSlot::default(),
+            restore_test: TestSlot::new(config.minimum_free.disk),
             start_permits: Semaphore::new(MAX_CONCURRENT_STARTS),
             _lock: lock,
         }
@@ -266,6 +266,7 @@ impl Launcher {
                 namespaces: prepared.namespaces,
                 awaits_publishing: self.restricted_ports.prepare(order)
                     || prepared.network.is_some() && !order.ports.is_empty(),
+                is_low_priority: order.copy_of.is_some_and(|it| it.is_low_priority),
                 exposure: self
                     .has_exposed_ports(order)
                     .then(|| restricted_ports::WARNING.to_owned()),

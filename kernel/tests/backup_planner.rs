@@ -394,6 +394,16 @@ fn a_test_follows_the_first_backup_and_then_each_week_and_sooner_after_a_failure
     assert_eq!(passed.as_ref().unwrap().result, RestoreResult::Passed);
     assert_eq!(leader.tests_at(7 * DAY + 69, PASSED), 0);
     let failed = Ok(TestVerdict::Failed("rejected".to_owned()));
+    let starved = leader.test_at(7 * DAY + 70).unwrap();
+    leader
+        .planner
+        .finish_test(&starved, failed.clone(), leader.now);
+    let second = leader.test_at(7 * DAY + 70).unwrap();
+    assert!(starved.is_low_priority && !second.is_low_priority);
+    assert_eq!(leader.first().test.error, None);
+    leader
+        .planner
+        .finish_test(&second, failed.clone(), leader.now);
     assert_eq!(leader.tests_at(7 * DAY + 70, failed), 2);
     assert!(leader.first().test.error.is_some() && leader.first().test.last == passed);
     assert_eq!(leader.tests_at(7 * DAY + 70 + 6 * 60, PASSED), 2);
@@ -450,7 +460,17 @@ fn a_test_yields_its_capacity_and_after_a_day_restores_only_the_files() {
     leader
         .planner
         .finish_test(&job, Err(why.unwrap()), leader.now);
-    assert!(leader.test_at(71).is_none());
+    assert!(leader.test_at(70 + 179).is_none());
+    assert!(
+        leader
+            .first()
+            .test
+            .waiting
+            .as_ref()
+            .unwrap()
+            .contains("needs the capacity")
+    );
+    assert!(leader.test_at(70 + 180).is_none());
     assert!(
         leader
             .first()

@@ -301,3 +301,27 @@ fn slow_data_a_rootless_agent_and_a_task_user_test_a_process() -> Result<()> {
     }
     Ok(())
 }
+
+#[test]
+#[ignore = "slow: cargo xtask test --suite data"]
+fn slow_data_a_first_backup_and_its_test_run_unasked_at_low_priority() -> Result<()> {
+    if !containers::enter() {
+        return Ok(());
+    }
+    containers::share_checkout()?;
+    let site = Site::start(Dev::builder().program(containers::unprivileged_dev(true)?))?;
+    let is_nice = "grep -sx 19 data/nice";
+    let test = json!({"schedule": "@every 2s", "command": "sh", "args": ["-c", is_nice]});
+    let script = format!("nice >data/nice\n{SERVER}");
+    site.deploy(site.db(&script, json!({"schedule": "@yearly", "test": test})))?;
+    // The lowest priority is slow on a busy host.
+    site.dev.wait_for("a test", DEADLINE * 10, |cli| {
+        let status = cli.json(&["backup", "status"])?;
+        Ok(
+            match status["items"][0]["test"]["last"]["result"] == "passed" {
+                true => Look::Found(()),
+                false => Look::NotYet(status.to_string()),
+            },
+        )
+    })
+}

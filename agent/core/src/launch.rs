@@ -80,6 +80,8 @@ pub struct CopyOf {
     pub address: core::net::Ipv4Addr,
     /// Whether it is a process without a sandbox, whose programs may be anywhere on the node.
     pub uses_host_programs: bool,
+    /// Whether the copy has the lowest CPU and I/O priority.
+    pub is_low_priority: bool,
 }
 
 /// A volume assigned to a task.

@@ -52,6 +52,7 @@ pub mod namespaces;
 mod node_shutdown;
 mod oom;
 pub mod ports;
+mod priority;
 pub mod proc;
 mod reaper;
 pub mod record;

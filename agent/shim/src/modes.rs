@@ -18,6 +18,9 @@ pub fn run_mode(arguments: &[OsString]) -> Option<ExitCode> {
         ("gate", [step]) => run_gate(Some(step.to_str()?.parse().ok()?)).into(),
         ("check", []) => run_check(),
         ("disk-usage", []) => report(crate::disk_usage::run()),
+        ("low-priority", [program, arguments @ ..]) => {
+            report(crate::priority::exec(program, arguments))
+        }
         ("ns-create", []) => report(namespaces::create()),
         ("ns-socket", [task]) => report(namespaces::send_socket(Path::new(task))),
         ("ns-resolver", [task]) => report(crate::resolver::restore(Path::new(task))),

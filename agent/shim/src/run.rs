@@ -94,6 +94,9 @@ fn supervise(directory: &Path) -> Result<(), ShimError> {
         return Err(ShimError::AlreadyStarted);
     }
     let spec = Spec::read(here).map_err(ShimError::Spec)?;
+    if spec.is_low_priority {
+        crate::priority::lower().map_err(io("lowering its priority"))?;
+    }
     let claimed = spec
         .ports
         .as_ref()

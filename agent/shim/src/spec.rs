@@ -63,6 +63,9 @@ pub struct Spec {
     /// What the task's status shows if the node cannot restrict its ports.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub exposure: Option<String>,
+    /// Whether the shim and its programs have the lowest CPU and I/O priority.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_low_priority: bool,
 }
 
 /// The main program or an init step.

@@ -40,6 +40,7 @@ pub(super) fn confine(
         task: copy.task,
         address: copy.address,
         uses_host_programs: !is_container && !is_isolated,
+        is_low_priority: copy.is_low_priority,
     });
     match is_container {
         true => template.run.network = Some(NetworkMode::Private),
@@ -149,6 +150,7 @@ mod tests {
             spec: Default::default(),
             has_peers: false,
             has_passed: false,
+            is_low_priority: true,
         };
         let order = confine(serde_json::from_value(order).unwrap(), &copy, true);
         assert!(order.has_private_network());

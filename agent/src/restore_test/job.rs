@@ -24,6 +24,7 @@ use tokio::time::{Instant, sleep};
 
 use super::cleanup::{remove_if_present, remove_leftovers};
 use super::confinement::{COPY, confine};
+use super::priority::lowered;
 use super::task_copy::{self, RunningCopy, Setback, UNCHECKED_TIME, command_probe};
 use crate::backup::{await_server, load_dump, restore, restrict};
 use crate::connection::read_run;
@@ -34,7 +35,8 @@ use crate::volumes::Volumes;
 /// By default a copy has at least this long to pass, and more for each GiB of its data.
 const MIN_LIMIT: u64 = 120_000;
 const LIMIT_PER_GIB: u64 = 60_000;
-/// What a test leaves free, as a share of the disk and at most. Evictions begin at half of it.
+/// What a test leaves free, as a share of the disk and at most: twice the default minimum, below
+/// which the node evicts.
 const RESERVE_DIVISOR: u64 = 10;
 const MAX_RESERVE: u64 = 4 << 30;
 /// A killed restic may still be writing.
@@ -172,8 +174,10 @@ impl<'a> Tester<'a> {
         volume: &'a TestedVolume,
         number: usize,
     ) -> Result<Option<Dump<'a>>, Error> {
-        let user = self.launcher.task_user.as_ref();
-        let access = restrict(volume.access.clone(), user);
+        let mut access = restrict(volume.access.clone(), self.launcher.task_user.as_ref());
+        if self.test.is_low_priority {
+            access = lowered(access);
+        }
         let repository = Repository::open(&access, &self.cache.backups()).await?;
         let backup = repository.find(&volume.backup).await?;
         if volume.load.is_some() {
@@ -189,15 +193,8 @@ impl<'a> Tester<'a> {
             .volume_path(Volumes::scratch_id(number));
         tokio::fs::create_dir_all(&directory).await?;
         let progress = watch::Sender::default();
-        restore(
-            &self.cache,
-            user,
-            &volume.access,
-            &backup,
-            &directory,
-            &progress,
-        )
-        .await?;
+        // The access is restricted to the task user already.
+        restore(&self.cache, None, &access, &backup, &directory, &progress).await?;
         Ok(None)
     }
 
@@ -233,12 +230,12 @@ impl<'a> Tester<'a> {
             Trial::Judged(Ok(TestVerdict::Failed(why))) => return rejected(&why),
             Trial::Judged(outcome) => return outcome,
             Trial::Down(Setback::Interrupted(why)) => return Err(why),
-            Trial::Down(Setback::NotStarted(why)) if copy.spec.command.is_none() => {
+            Trial::Down(Setback::NotStarted(why)) => {
                 let reason = format!("a copy of the task cannot be started: {why}");
                 return self.files_only(dumps, reason).await;
             }
             Trial::Down(Setback::Unready(why)) => (why, copy.has_peers),
-            Trial::Down(Setback::Exited(why) | Setback::NotStarted(why)) => (why, false),
+            Trial::Down(Setback::Exited(why)) => (why, false),
         };
         if copy.spec.command.is_some() || copy.has_passed && !copy.has_peers {
             return rejected(&why);
@@ -373,7 +370,10 @@ fn create_scratch(launcher: &Launcher, needed: Bytes) -> io::Result<()> {
         .create(&root)?;
     let disk = rustix::fs::statvfs(&root)?;
     let [free, total] = [disk.f_bavail, disk.f_blocks].map(|it| it.saturating_mul(disk.f_frsize));
-    let spare = Bytes(free.saturating_sub((total / RESERVE_DIVISOR).min(MAX_RESERVE)));
+    let default = (total / RESERVE_DIVISOR).min(MAX_RESERVE);
+    let minimum = launcher.restore_test.minimum_free.unwrap_or_default().0;
+    let reserve = default.max(minimum.saturating_add(default / 2));
+    let spare = Bytes(free.saturating_sub(reserve));
     match spare < needed {
         true => Err(io::Error::other(format!(
             "the disk can spare {}, and {} is needed",

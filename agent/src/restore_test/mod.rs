@@ -6,6 +6,7 @@
 mod cleanup;
 mod confinement;
 mod job;
+mod priority;
 mod slot;
 mod task_copy;
 

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use kelson_model::quantity::Bytes;
 use tokio::sync::{Mutex, Notify};
 use tokio::time::timeout;
 
@@ -9,14 +10,24 @@ use tokio::time::timeout;
 const REMOVAL_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The agent's place for a test.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(crate) struct TestSlot {
     /// Held while a test runs or is removed.
     pub(super) turn: Mutex<()>,
     pub(super) preempted: Notify,
+    /// The free disk space below which the node evicts, if that is configured.
+    pub(super) minimum_free: Option<Bytes>,
 }
 
 impl TestSlot {
+    pub(crate) fn new(minimum_free: Option<Bytes>) -> Self {
+        Self {
+            turn: Mutex::default(),
+            preempted: Notify::new(),
+            minimum_free,
+        }
+    }
+
     /// Ends the test, if there is one, and waits until its memory and disk are free.
     pub(crate) async fn preempt(&self) {
         self.preempted.notify_waiters();

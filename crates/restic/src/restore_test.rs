@@ -21,6 +21,8 @@ pub struct RestoreTest {
     pub volumes: Vec<TestedVolume>,
     /// The disk space that the test is expected to take.
     pub disk: Bytes,
+    /// Whether restic has the lowest CPU and I/O priority.
+    pub is_low_priority: bool,
     /// The task to copy, or why the files are only restored.
     pub copy: Result<TaskCopy, String>,
 }
@@ -55,6 +57,8 @@ pub struct TaskCopy {
     pub has_peers: bool,
     /// Whether a copy of this version has passed its checks before.
     pub has_passed: bool,
+    /// Whether it has the lowest CPU and I/O priority.
+    pub is_low_priority: bool,
 }
 
 /// The result of a test that has run to its end.

@@ -21,20 +21,20 @@ use crate::sessions::task_spec;
 use crate::storage::backup::inspect_backup;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
+/// A restore takes longer than an incremental backup, and is bounded by its progress. This only
+/// keeps a hung test from pausing retention forever.
+const MAX_DURATION: Duration = Duration::from_secs(3 * 24 * 3600);
 
 /// Returns the verdict, or why the test was interrupted.
 pub(super) async fn run(kernel: &Kernel, job: &TestJob) -> Result<TestVerdict, String> {
-    let limit = job.plan.parts.iter().map(|it| it.timeout).max();
-    let limit = limit.ok_or("it has no backup")?;
     let test = async {
         match job.plan.agent {
             Some(agent) => on_agent(kernel, job, agent).await,
             None => of_control_plane(kernel, job).await,
         }
     };
-    let late = format!("it did not finish within {limit} (backup.timeout)");
-    let outcome = timeout(Duration::from_millis(limit.0), test).await;
-    outcome.unwrap_or(Ok(TestVerdict::Failed(late)))
+    let outcome = timeout(MAX_DURATION, test).await;
+    outcome.map_err(|_| "it did not finish within three days".to_owned())?
 }
 
 async fn on_agent(kernel: &Kernel, job: &TestJob, agent: AgentId) -> Result<TestVerdict, String> {
@@ -49,10 +49,15 @@ async fn on_agent(kernel: &Kernel, job: &TestJob, agent: AgentId) -> Result<Test
             timeout: part.timeout,
         });
     }
+    let is_low_priority = job.is_low_priority;
     let test = RestoreTest {
         volumes,
         disk: job.plan.needs.disk,
-        copy: job.plan.copy.clone(),
+        is_low_priority,
+        copy: job.plan.copy.clone().map(|it| TaskCopy {
+            is_low_priority,
+            ..it
+        }),
     };
     let request = BackupTestRequest {
         job: serde_json::to_vec(&test)

@@ -317,6 +317,7 @@ fn copy_of(state: &State, task: TaskRef<'_>, unit: &[(&BackupStatus, &BackupTarg
             .max_by_key(|it| (it.command.is_some(), it.timeout))
             .cloned()
             .unwrap_or_default(),
+        is_low_priority: false,
         has_peers: own.any(|it| it.slot != task.slot()),
         has_passed: unit
             .iter()

@@ -4,7 +4,8 @@
 //!
 //! *Guarantees*: a test reserves nothing, never delays a backup, and ends when its capacity is
 //! given to tasks. An interrupted test is repeated and is no failure. Nothing is deleted from a
-//! repository while a test reads it.
+//! repository while a test reads it. A scheduled test has a low priority, at which a busy node can
+//! starve the copy, so its failure counts only if a second test at normal priority confirms it.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -34,6 +35,7 @@ const FIRST_DELAY: u64 = 10 * MINUTE;
 const INTERVAL: u64 = 7 * DAY;
 /// A newer backup may be intact.
 const AFTER_FAILURE: u64 = 6 * HOUR;
+const AFTER_INTERRUPTION: u64 = 3 * HOUR;
 /// How long a due test waits for its task to run, and for the capacity to start a copy.
 const TASK_PATIENCE: u64 = HOUR;
 const CAPACITY_PATIENCE: u64 = DAY;
@@ -56,6 +58,8 @@ pub struct TestJob {
     pub slot: Option<u32>,
     /// What is restored and started, and where.
     pub plan: TestPlan,
+    /// Whether it has the lowest CPU and I/O priority.
+    pub is_low_priority: bool,
     /// The request that it answers, or 0.
     request: Index,
     /// The generation of the owner.
@@ -77,6 +81,8 @@ pub(super) struct Tests {
     retries: BTreeMap<Unit, Retry>,
     /// The generation of the owner at a failure. A commit may fix the cause.
     failed: BTreeMap<Unit, Option<u64>>,
+    /// The units that have failed at low priority.
+    suspected: BTreeSet<Unit>,
 }
 
 impl Tests {
@@ -148,6 +154,9 @@ impl BackupPlanner {
         self.tests
             .failed
             .retain(|it, _| records.contains_key(&it.0));
+        self.tests
+            .suspected
+            .retain(|it| records.contains_key(&it.0));
         let due = self.due_tests(state, now).into_iter();
         due.filter_map(|(since, unit, request)| self.start_test(state, now, since, unit, request))
             .collect()
@@ -238,6 +247,9 @@ impl BackupPlanner {
         };
         self.update_unit(&unit, |it| it.test.running = Some(running));
         let job = TestJob {
+            is_low_priority: !is_requested
+                && plan.agent.is_some()
+                && !self.tests.suspected.contains(&unit),
             generation: state.objects.get(&unit.0).map(|it| it.generation),
             object: unit.0,
             slot: unit.1,
@@ -270,8 +282,14 @@ impl BackupPlanner {
         self.update_unit(&unit, |it| it.test.running = None);
         let verdict = match outcome {
             Ok(verdict) => verdict,
-            Err(why) => return self.postpone(&unit, (job.request, false), &why, now),
+            Err(why) => return self.interrupt(job, &unit, &why, now),
         };
+        if job.is_low_priority && job.plan.copy.is_ok() && matches!(verdict, TestVerdict::Failed(_))
+        {
+            self.tests.suspected.insert(unit);
+            return;
+        }
+        self.tests.suspected.remove(&unit);
         let result = match verdict {
             TestVerdict::Passed(note) => Ok((RestoreResult::Passed, note)),
             TestVerdict::FilesOnly(note) => Ok((RestoreResult::FilesOnly, Some(note))),
@@ -309,6 +327,24 @@ impl BackupPlanner {
                 }
             };
         });
+    }
+
+    /// Postpones a test that has started. Another attempt downloads everything again, so only a
+    /// request is repeated soon.
+    fn interrupt(&mut self, job: &TestJob, unit: &Unit, why: &str, now: WallTime) {
+        self.postpone(unit, (job.request, false), why, now);
+        let series = self.records.get(&unit.0).map(|it| it.series.values());
+        let own = series.into_iter().flatten().filter(|it| it.slot == unit.1);
+        let scheduled = own.filter_map(|it| next_after(&it.test.schedule, now));
+        let at = scheduled.fold(later(now, AFTER_INTERRUPTION), WallTime::min);
+        if let Some(retry) = self
+            .tests
+            .retries
+            .get_mut(unit)
+            .filter(|_| job.request == Index(0))
+        {
+            retry.at = retry.at.max(at);
+        }
     }
 
     /// Records why a test has not run. `is_final`: a request is answered without another attempt.
