@@ -22,6 +22,8 @@ use crate::settings::Selection;
 use crate::status::{Status, lock};
 
 const MAX_BATCH_RECORDS: u64 = 4096;
+/// After so many refused records without a delivery, the cause is taken to be a setting.
+const MAX_REFUSALS: u32 = 3;
 const BATCH_GROWTH: u64 = 8;
 const MIN_BACKOFF: Duration = Duration::from_millis(500);
 const MAX_BACKOFF: Duration = Duration::from_secs(15);
@@ -49,6 +51,8 @@ pub(crate) struct Sender {
     /// Lowered when the receiver finds a batch too large. It recovers by one with each batch.
     max_batch_limit: u64,
     unconfirmed: u64,
+    /// The records that were refused and dropped since the last delivery.
+    refusals: u32,
     /// The last failure, unless a batch has been sent since.
     failed_at: Option<Instant>,
     /// Whether a batch, even an empty one, awaits confirmation.
@@ -66,6 +70,7 @@ impl Sender {
             batch_limit: 1,
             max_batch_limit: MAX_BATCH_RECORDS,
             unconfirmed: 0,
+            refusals: 0,
             failed_at: None,
             is_in_flight: false,
         }
@@ -109,7 +114,10 @@ impl Sender {
             }
             Err(ExportError::Refused(..)) if batch.records > 1 => self.rewind(),
             Err(ExportError::Refused(message, _)) => {
-                self.discard(&batch, batch.records, &message).await?;
+                if self.refusals < MAX_REFUSALS {
+                    self.refusals += 1;
+                    self.discard(&batch, batch.records, &message).await?;
+                }
                 self.back_off(&message, None).await;
             }
         }
@@ -140,6 +148,7 @@ impl Sender {
         if self.unconfirmed > 0 {
             self.status.count_sent(take(&mut self.unconfirmed));
             self.backoff.reset();
+            self.refusals = 0;
         }
         Ok(())
     }

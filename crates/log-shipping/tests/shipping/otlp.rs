@@ -169,6 +169,25 @@ fn a_status_that_an_empty_request_gets_too_drops_nothing() {
 }
 
 #[test]
+fn records_wait_once_the_receiver_has_refused_several_in_a_row() {
+    let Some(receiver) = Receiver::start("empty") else {
+        return;
+    };
+    let node = Node::new();
+    node.log("tsk_1", "shop").write(lines(0..20));
+    node.sink(&[("url", &receiver.url)]);
+    // Each attempt is the record, an empty request, and the record again.
+    node.until(|_| receiver.rows("requests").len() >= 4 * 3);
+    receiver.set_mode("ok");
+    assert_eq!(
+        node.until(|it| it.sent_records >= 16 && it.pending_bytes == 0)
+            .dropped_records,
+        3
+    );
+    assert_eq!(receiver.text(), lines(3..20));
+}
+
+#[test]
 fn a_sink_with_nothing_left_to_send_recovers_with_its_receiver() {
     let Some(receiver) = Receiver::start("strict") else {
         return;

@@ -34,7 +34,7 @@ class Handler(BaseHTTPRequestHandler):
         bad = sum(it["body"] == "bad" for it in records)
         if not self.path.endswith("/v1/logs"):
             self.answer(404, b"")
-        elif mode == "strict" and bad:
+        elif (mode == "strict" and bad) or (mode == "empty" and records):
             self.answer(400, b"a line is bad")
         elif mode == "loki" and not records:
             self.answer(422, b"")
