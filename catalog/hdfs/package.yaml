@@ -2,7 +2,7 @@ apiVersion: kelson/v1
 kind: Package
 metadata: {name: hdfs}
 spec:
-  version: 2.0.0
+  version: 2.1.0
   description: Hadoop's distributed file system, with automatic NameNode failover and zone-aware replicas.
   homepage: https://hadoop.apache.org
   license: Apache-2.0
@@ -20,7 +20,7 @@ spec:
       immutable: true
       description: Number of JournalNodes, which hold the edit log of two NameNodes.
     zookeeper: {type: string, immutable: true, description: "The ZooKeeper instance that elects the active NameNode, or empty for one NameNode."}
-    dataNodes: {type: integer, minimum: 1, maximum: 90, description: "Number of DataNodes. Remove one at a time, as the README describes."}
+    dataNodes: {type: integer, minimum: 1, maximum: 90, description: "Number of DataNodes. Lowering it, to no fewer than `replication`, first moves their blocks."}
     replication: {type: integer, minimum: 1, maximum: 10, description: Default number of replicas of a new file.}
     cpus: {type: cpus, description: CPU share of each NameNode and DataNode.}
     nameMemory:

@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Usage: hdfs.sh journalnode | namenode | datanode | ready | step-down
+# Usage: hdfs.sh journalnode | namenode | datanode | ready | step-down | leave
 #        hdfs.sh dfs | dfsadmin | haadmin | fsck [ARGUMENT...]
 set -euo pipefail
 
@@ -56,6 +56,7 @@ dfs.namenode.name.dir=file://$PWD/data/name
 dfs.datanode.data.dir=file://$PWD/data/blocks
 dfs.journalnode.edits.dir=$PWD/data/journal
 dfs.permissions.enabled=false
+dfs.hosts.exclude=$PWD/excluded
 dfs.datanode.use.datanode.hostname=true
 dfs.namenode.datanode.registration.ip-hostname-check=false
 dfs.namenode.avoid.read.stale.datanode=true
@@ -110,6 +111,40 @@ configure() {
 ask() { (exec 3<>"/dev/tcp/$1/$2" && printf '%b' "$3" >&3 && timeout 8 cat <&3) 2>/dev/null || true; }
 jmx() { ask "$1" "$2" "GET /jmx?qry=Hadoop:$3 HTTP/1.0\r\nHost: localhost\r\nConnection: close\r\n\r\n"; }
 serves_rpc() { [[ $(jmx "$1.$domain" "$2" 'service=*,name=RpcActivity*') == *ActivityForPort* ]]; }
+
+# Prints the active NameNode's answer to the WebHDFS method $1 and query $2 on the root directory.
+on_root() {
+    local index answer
+    for ((index = 0; index < NAME_NODES; index++)); do
+        answer=$(ask "name-$index.$domain" 9870 "$1 /webhdfs/v1/?$2&user.name=$(id -un) HTTP/1.0\r\nContent-Length: 0\r\n\r\n")
+        [[ $answer != 'HTTP/1.1 200'* ]] || { echo "$answer" && return; }
+    done
+    return 1
+}
+
+# An extended attribute of the root directory marks each DataNode that a scale-down removes.
+leaving() {
+    local marks
+    marks=$(on_root GET op=LISTXATTRS) || return
+    grep -oP 'user\.leaving\.\Kdata-\d+' <<<"$marks" || true
+}
+
+# Prints the field $2 of each live DataNode of member $1, from a NameNodeInfo on standard input.
+field_of() { grep '"LiveNodes"' | tr -d "\\\\" | grep -oP "\"$1\.[^}]*\"$2\":\"\K[^\"]+" || true; }
+
+# Keeps the marked DataNodes in this NameNode's exclude file, which decommissions them.
+follow_marks() {
+    local members one applied='' wanted
+    while sleep 5; do
+        members=$(leaving) || continue
+        wanted=$(for one in $members; do
+            jmx "$HOST" "$PORT_HTTP" service=NameNode,name=NameNodeInfo | field_of "$one" xferaddr
+        done)
+        [[ $wanted != "$applied" ]] || continue
+        echo "$wanted" >excluded
+        if (tool $hdfs.tools.DFSAdmin -fs "hdfs://$MEMBER.$domain:8020" -refreshNodes); then applied=$wanted; fi
+    done
+}
 
 await_journal_nodes() {
     local index up=0
@@ -201,6 +236,8 @@ name_node() {
         control_failover &
     fi
     unset ZOOKEEPER_PASSWORD
+    : >excluded
+    follow_marks &
     exec "${java[@]}" "-Dmembers.domain=$domain" "$hdfs.server.namenode.NameNode" "-Ddfs.ha.namenode.id=$MEMBER" \
         "-Ddfs.namenode.rpc-address.$NAME.$MEMBER=$HOST:$PORT_RPC" \
         "-Ddfs.namenode.http-address.$NAME.$MEMBER=$HOST:$PORT_HTTP"
@@ -215,8 +252,16 @@ journal_node() {
         "-Ddfs.journalnode.rpc-address=$HOST:$PORT_JOURNAL" "-Ddfs.journalnode.http-address=$HOST:$PORT_JOURNAL_HTTP"
 }
 
+# A member that was removed earlier, or whose removal was called off, takes blocks again.
+clear_mark() {
+    local members
+    until members=$(leaving) && { ! grep -qx "$MEMBER" <<<"$members" ||
+        on_root PUT "op=REMOVEXATTR&xattr.name=user.leaving.$MEMBER" >/dev/null; }; do sleep 5; done
+}
+
 data_node() {
     configure
+    clear_mark &
     choose_jvm $(($(memory_in_mib) / 2))
     exec "${java[@]}" "$hdfs.server.datanode.DataNode" "-Ddfs.datanode.hostname=$MEMBER.$domain" \
         "-Ddfs.datanode.address=$HOST:$PORT_DATA" "-Ddfs.datanode.ipc.address=$HOST:$PORT_DATA_IPC" \
@@ -267,12 +312,31 @@ step_down() {
     tool $hdfs.tools.DFSHAAdmin -failover "$MEMBER" "$peer"
 }
 
+# Succeeds once the active NameNode needs none of this DataNode's replicas.
+leave() {
+    local index info states
+    while true; do
+        states='waiting for an active NameNode'
+        for ((index = 0; index < NAME_NODES; index++)); do
+            has_state "name-$index" active || continue
+            on_root PUT "op=SETXATTR&xattr.name=user.leaving.$MEMBER&flag=CREATE,REPLACE" >/dev/null || continue
+            info=$(jmx "name-$index.$domain" 9870 service=NameNode,name=NameNodeInfo)
+            states=$(field_of "$MEMBER" adminState <<<"$info" | sort -u)
+            [[ $states != Decommissioned ]] || return 0
+            [[ -n $states || $info != *'"NumberOfMissingBlocks" : 0,'* ]] || return 0
+        done
+        echo "$MEMBER: ${states:-it is down, and blocks are missing}"
+        sleep 10
+    done
+}
+
 case $1 in
 journalnode) journal_node ;;
 namenode) name_node ;;
 datanode) data_node ;;
 ready) ready ;;
 step-down) step_down ;;
+leave) leave ;;
 dfs) tool org.apache.hadoop.fs.FsShell "${@:2}" ;;
 dfsadmin) tool $hdfs.tools.DFSAdmin "${@:2}" ;;
 haadmin) tool $hdfs.tools.DFSHAAdmin "${@:2}" ;;

@@ -31,7 +31,7 @@ spec:
   groups:
     - {name: journal, count: $(vars.journalNodes), fixedCount: true}
     - {name: name, count: $(vars.nameNodes), fixedCount: true, beforeStop: step-down}
-    - {name: data, count: $(vars.dataNodes)}
+    - {name: data, count: $(vars.dataNodes), minCount: $(vars.replication), decommission: leave}
   minHealthyTime: 100ms
   tasks:
     - name: journalnode
@@ -75,6 +75,11 @@ spec:
       volumes: [{name: blocks, size: $(vars.disk), path: data}]
       readiness: *readiness
       health: {<<: *health, http: {port: data-http, path: /static/rack}}
+    - name: leave
+      group: data
+      goal: finish
+      run: {<<: *run, args: [hdfs.sh, leave], env: *env}
+      resources: {cpus: 0.1, memory: 64Mi}
   plans:
     # The groups start together, because each needs the others to become ready.
     - name: deploy

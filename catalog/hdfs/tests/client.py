@@ -113,6 +113,17 @@ def activate(member):
     assert active() == member
 
 
+def holds(member):
+    """The DataNode is in service, and has blocks."""
+
+    def attempt():
+        nodes = json.loads(bean(active(), "NameNodeInfo")["LiveNodes"])
+        own = [it for name, it in nodes.items() if name.startswith(f"{member}.")]
+        assert any(it["adminState"] == "In Service" and it["numBlocks"] for it in own), nodes
+
+    eventually(attempt)
+
+
 def replicated():
     """The lost DataNode is declared dead, and each block has all its replicas again."""
 
