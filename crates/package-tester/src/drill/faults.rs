@@ -48,7 +48,30 @@ impl Player<'_> {
         self.fault = Some(Instant::now());
         self.lab.destroy(&lost)?;
         self.hold(FAULT_DURATION).await?;
-        self.replace_nodes(&lost, |_| true).await
+        self.replace_nodes(&lost, |_| true).await?;
+        tokio::select! {
+            healthy = self.run.await_healthy() => healthy,
+            failed = self.decline_restores() => failed,
+        }
+    }
+
+    /// Lets each new volume that waits for a restore start empty, so that it is filled by peers.
+    async fn decline_restores(&self) -> Result<()> {
+        let (cluster, namespace) = (self.run.cluster, self.run.test.namespace.as_str());
+        loop {
+            sleep(POLL_INTERVAL * 5).await;
+            let volumes: List<VolumeView> = cluster.client()?.get_as("/v1/volumes", &[]).await?;
+            for volume in volumes.items.iter().filter(|it| it.held) {
+                let object = format!("{}/{}", volume.object.kind, volume.object.name);
+                let empty = [
+                    "backup", "restore", &object, "--empty", "--yes", "-n", namespace,
+                ];
+                // The hold may have ended by itself.
+                if let Err(error) = cluster.kelson(&empty).await {
+                    (self.run.report)(&format!("  cannot release {}: {error}", volume.id));
+                }
+            }
+        }
     }
 
     /// Marks destroyed nodes as gone, adds as many empty ones, and deletes these of their volumes.
