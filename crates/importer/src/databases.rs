@@ -12,7 +12,9 @@ const POSTGRES_DUMP: &str = "exec pg_dumpall\n";
 const POSTGRES_LOAD: &str = r#"export PGDATABASE=template1 LC_ALL=C
 for _ in $(seq 900); do pg_isready -qh 127.0.0.1 && break; sleep 1; done
 sql() { psql -qAt -v ON_ERROR_STOP=1 "$@"; }
-sql -c "select format('alter database %I is_template false; drop database %1\$I;', datname)
+sql -c "select format('alter database %I is_template false allow_connections false;
+  select pg_terminate_backend(pid) from pg_stat_activity where datname = %1\$L;
+  drop database %1\$I;', datname)
   from pg_database where datname !~ '^template[01]$'" | sql
 createdb postgres
 roles=$(sql -c "select format('/^CREATE ROLE %I;/d; /^ALTER ROLE %1\$I /s/ PASSWORD [^ ;]*//',
