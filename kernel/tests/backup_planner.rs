@@ -210,6 +210,9 @@ fn a_scheduled_backup_follows_that_of_its_own_dependency() {
     let mut owner = desired(&service("db"), world.object(&service("db")).spec.value());
     let declared = json!([{"kind": "Service", "name": "db-names"}]);
     owner.lifecycle.depends_on = serde_json::from_value(declared).unwrap();
+    world.commit(vec![owner.clone()], Vec::new());
+    assert_eq!(world.state.own_dependencies(&service("db")), []);
+    owner.origin.file = "kelson/packages/db/base/db.yaml".to_owned();
     world.commit(vec![owner], Vec::new());
     assert_eq!(leader.run_at(59, &[]), "");
     assert_eq!(leader.run_at(60, &[]), "2 expire 0 expire 1 expire");

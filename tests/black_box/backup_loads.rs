@@ -185,6 +185,19 @@ spec:
 }
 
 #[test]
+fn a_mask_runs_within_a_namespace_only_on_request() -> Result<()> {
+    let site = Site::start()?;
+    let backup = json!({"mask": hook("echo masked >data/rows")});
+    commit_object(&site.0.repo, "Service", "db", service(backup, &["data"]))?;
+    site.shell("db", "echo personal >data/rows")?;
+    site.ok("backup create db --wait")?;
+    site.fails("backup restore db", "is not masked")?;
+    site.ok("backup restore db --mask --yes --wait")?;
+    assert_eq!(site.shell("db", "cat data/rows")?, "masked\n");
+    Ok(())
+}
+
+#[test]
 fn the_volumes_of_a_task_and_its_own_dependency_are_a_unit() -> Result<()> {
     let site = Site::start()?;
     let hooks = json!({"before": hook("echo run | tee -a data/runs >>log/runs"), "after": hook("echo end >>data/runs")});
@@ -196,9 +209,10 @@ fn the_volumes_of_a_task_and_its_own_dependency_are_a_unit() -> Result<()> {
     )?;
     let owner = json!({"apiVersion": "kelson/v1", "kind": "Service", "spec": service(hooks, &["data", "log"]),
         "metadata": {"name": "db", "lifecycle": {"dependsOn": [{"kind": "Service", "name": "db-names"}]}}});
+    let vendored = "kelson/packages/db/base/db.yaml";
     site.0
         .repo
-        .commit_file("kelson/db.yaml", owner.to_string(), "owner")?;
+        .commit_file(vendored, owner.to_string(), "owner")?;
     site.shell("db-names", "echo first >data/names")?;
     site.ok("wait db --revision HEAD")?;
     assert!(site.ok("backup create db --wait")?.contains("db-names"));

@@ -191,7 +191,9 @@ impl BackupPlanner {
             }
         }
         let mut queue = self.put_dependencies_first(state, now, queue);
-        queue.sort_by_key(|it| it.0);
+        // A dump often has the names of what other volumes hold, so it must not be newer.
+        let is_dump = |job: &BackupJob| matches!(&job.work, BackupWork::Backup { target, .. } if target.spec.dump.is_some());
+        queue.sort_by_key(|it| (it.0, !is_dump(&it.1)));
         queue
             .into_iter()
             .filter_map(|it| self.start(state, it.1))

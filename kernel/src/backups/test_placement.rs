@@ -83,6 +83,7 @@ impl TestPart {
             object: status.object.clone(),
             volume: status.volume.clone(),
             dump: (backup.method == BackupMethod::Dump).then(String::new),
+            mask: None,
         };
         let commands = state.restore_commands(&status.object, &status.volume, &origin);
         Some(Self {

@@ -53,8 +53,14 @@ pub(super) struct Restore {
     #[arg(long, value_name = "AGENT")]
     to: Option<String>,
     /// Leave the dependencies of a package instance as they are
-    #[arg(long, conflicts_with_all = ["all", "empty"])]
+    #[arg(long, conflicts_with = "empty")]
     without_dependencies: bool,
+    /// Run `backup.mask` also for the backups of this namespace, as in a staging cluster
+    #[arg(long, conflicts_with_all = ["empty", "no_mask"])]
+    mask: bool,
+    /// Do not run `backup.mask` for the backups of another namespace
+    #[arg(long, conflicts_with = "empty")]
+    no_mask: bool,
     /// Restore nothing, and let the volumes that wait for a restore start empty
     #[arg(long, conflicts_with_all = ["all", "backup", "from", "from_namespace", "store", "slot", "volume", "to"])]
     empty: bool,
@@ -109,6 +115,7 @@ impl Restore {
             to: agent_id(client, self.to.as_deref()).await?,
             only_missing: self.all,
             without_dependencies: self.without_dependencies,
+            mask: (self.mask || self.no_mask).then_some(self.mask),
         };
         let _progress = Progress::start("Reading the store");
         let path = format!(

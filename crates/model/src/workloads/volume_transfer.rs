@@ -109,6 +109,9 @@ pub struct BackupOrigin {
     pub volume: String,
     /// The name of the dump, if the backup is one.
     pub dump: Option<String>,
+    /// Whether masks run. By default, they do if the backup is of another namespace.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub mask: Option<bool>,
 }
 
 impl From<&Backup> for BackupOrigin {
@@ -117,6 +120,7 @@ impl From<&Backup> for BackupOrigin {
             object: backup.object.clone(),
             volume: backup.volume.clone(),
             dump: backup.file.clone(),
+            mask: None,
         }
     }
 }
@@ -160,6 +164,9 @@ pub struct RestoreQuery {
     /// Whether to leave out the object's own dependencies.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub without_dependencies: bool,
+    /// Whether masks run. By default, they do for the backups of another namespace.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub mask: Option<bool>,
 }
 
 /// What a restore would do.

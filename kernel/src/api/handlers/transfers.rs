@@ -14,7 +14,8 @@ use kelson_model::id::Index;
 use kelson_model::object::{Namespace, ObjectKey};
 use kelson_model::principal::Principal;
 use kelson_model::volume_transfer::{
-    ChangeVolumes, RestorePreview, RestoreQuery, RestoreVolumes, RestoredObject, RestoredVolume,
+    BackupOrigin, ChangeVolumes, RestorePreview, RestoreQuery, RestoreVolumes, RestoredObject,
+    RestoredVolume,
 };
 use kelson_state::authz::{AccessScope, Requester};
 use kelson_state::command::Command;
@@ -164,7 +165,17 @@ pub(crate) async fn preview(
             let selection = selection.map_err(refused)?;
             selections.extend((!selection.is_empty()).then_some((dependency, selection)));
         }
-        let mut objects = selections.iter().map(|it| restored_object(&state, it));
+        let mask = query.mask;
+        let has_mask = |(key, selection): &(ObjectKey, Selection)| {
+            let mut volumes = selection.iter();
+            volumes.any(|((_, name), backup)| commands(&state, (key, name), backup, mask).1)
+        };
+        if mask == Some(true) && !selections.iter().any(has_mask) {
+            return Err(refused("no selected volume has a `backup.mask`".to_owned()));
+        }
+        let mut objects = selections
+            .iter()
+            .map(|it| restored_object(&state, it, mask));
         let own = objects
             .next()
             .ok_or_else(|| refused("nothing is selected".to_owned()))?;
@@ -179,7 +190,10 @@ pub(crate) async fn preview(
         };
         let mut preview = RestorePreview {
             request,
-            steps: selections.iter().flat_map(|it| steps(&state, it)).collect(),
+            steps: selections
+                .iter()
+                .flat_map(|it| steps(&state, it, mask))
+                .collect(),
             backups: selections
                 .into_iter()
                 .flat_map(|it| it.1.into_values())
@@ -259,14 +273,39 @@ fn select_dependency(
     })
 }
 
-fn restored_object(state: &State, (key, selection): &(ObjectKey, Selection)) -> RestoredObject {
+fn origin(backup: &Backup, mask: Option<bool>) -> BackupOrigin {
+    BackupOrigin {
+        mask,
+        ..backup.into()
+    }
+}
+
+/// Whether the restore of a backup into a volume runs `load`, and whether it runs a mask.
+fn commands(
+    state: &State,
+    (key, name): (&ObjectKey, &str),
+    backup: &Backup,
+    mask: Option<bool>,
+) -> (bool, bool) {
+    let commands = state.restore_commands(key, name, &origin(backup, mask));
+    let commands = commands.ok().flatten();
+    commands.map_or((false, false), |it| {
+        (it.load.is_some(), !it.masks.is_empty())
+    })
+}
+
+fn restored_object(
+    state: &State,
+    (key, selection): &(ObjectKey, Selection),
+    mask: Option<bool>,
+) -> RestoredObject {
     let volumes = selection.iter().map(|((slot, name), it)| RestoredVolume {
         slot: *slot,
         name: name.clone(),
         store: it.store.clone(),
         backup: it.id.clone(),
-        origin: (it.file.is_some() || it.object.namespace != key.namespace)
-            .then(|| it.into())
+        origin: (it.file.is_some() || it.object.namespace != key.namespace || mask.is_some())
+            .then(|| origin(it, mask))
             .filter(|_| state.cluster_version >= LOADS_SINCE),
     });
     RestoredObject {
@@ -276,29 +315,34 @@ fn restored_object(state: &State, (key, selection): &(ObjectKey, Selection)) -> 
     }
 }
 
-/// Describes what happens to dumps, and to data that leaves its namespace.
-fn steps(state: &State, (key, selection): &(ObjectKey, Selection)) -> BTreeSet<String> {
+/// Describes what happens to dumps, and to data that has a mask or leaves its namespace.
+fn steps(
+    state: &State,
+    (key, selection): &(ObjectKey, Selection),
+    mask: Option<bool>,
+) -> BTreeSet<String> {
     let mut steps = BTreeSet::new();
     for ((_, name), backup) in selection {
-        let commands = state
-            .restore_commands(key, name, &backup.into())
-            .ok()
-            .flatten();
-        let (load, masks) = commands.map(|it| (it.load, it.masks)).unwrap_or_default();
+        let commands = |mask| commands(state, (key, name), backup, mask);
         let volume = format!("{name} of {}/{}", key.kind, key.name);
-        steps.extend(backup.file.as_ref().map(|file| match load {
-            Some(_) => {
+        steps.extend(backup.file.as_ref().map(|file| match commands(mask).0 {
+            true => {
                 format!("{volume} starts empty, and gets no traffic until `load` has read {file}")
             }
-            None => format!(
+            false => format!(
                 "{volume} gets only the file {file}, which the workload has to load when it starts"
             ),
         }));
-        if backup.object.namespace != key.namespace {
-            steps.insert(match masks.is_empty() {
-                true => format!("{volume} is not masked: it has no `backup.mask`"),
-                false => format!("{volume} gets no traffic until `mask` has succeeded"),
-            });
+        if commands(mask).1 {
+            steps.insert(format!(
+                "{volume} gets no traffic until `mask` has succeeded"
+            ));
+        } else if commands(Some(true)).1 {
+            steps.insert(format!(
+                "{volume} is not masked; --mask runs its `backup.mask`"
+            ));
+        } else if backup.object.namespace != key.namespace {
+            steps.insert(format!("{volume} is not masked: it has no `backup.mask`"));
         }
     }
     steps

@@ -49,6 +49,7 @@ form!(RestoredObject {
 form!(BackupOrigin {
     object,
     volume,
-    dump
+    dump,
+    mask
 });
 form!(RestoredVolume { slot, name as Name, store as Name, backup, origin since 5 });

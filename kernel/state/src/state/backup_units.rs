@@ -6,14 +6,14 @@ use kelson_model::object::ObjectKey;
 use super::State;
 
 impl State {
-    /// The dependencies that belong to an object, each before those that depend on it. Such a
-    /// dependency is in `lifecycle.dependsOn` and the same namespace, and is named `OBJECT-SUFFIX`,
-    /// as packages name those that an instance does not share.
+    /// The dependencies that belong to an object of a package, each before those that depend on it.
+    /// Such a dependency is in `lifecycle.dependsOn` and the same namespace, and is named
+    /// `OBJECT-SUFFIX`, as packages name those that an instance does not share.
     pub fn own_dependencies(&self, key: &ObjectKey) -> Vec<ObjectKey> {
         let object = self
             .objects
             .get(key)
-            .filter(|_| self.cluster_version >= LOADS_SINCE);
+            .filter(|_| self.cluster_version >= LOADS_SINCE && self.is_from_package(key));
         let declared = object.into_iter().flat_map(|it| &it.lifecycle.depends_on);
         let mut found = Vec::new();
         for dependency in declared.map(|it| it.key(key)) {

@@ -35,9 +35,9 @@ impl State {
             }
             (Some(_), None) | (None, _) => None,
         };
-        let is_exported = origin.object.namespace != key.namespace;
+        let is_masked = (origin.mask).unwrap_or(origin.object.namespace != key.namespace);
         let masks = specs().rev().filter_map(|it| it.mask.clone());
-        let mut masks = Vec::from_iter(masks.filter(|_| is_exported));
+        let mut masks = Vec::from_iter(masks.filter(|_| is_masked));
         masks.dedup();
         let timeout = specs().find_map(|it| it.timeout);
         Ok(
@@ -64,7 +64,7 @@ impl State {
 
     /// Whether an object's manifest is in the vendored copy of a package. A package's servers load
     /// a dump from their volume when they start, unless it declares `load`.
-    fn is_from_package(&self, key: &ObjectKey) -> bool {
+    pub(super) fn is_from_package(&self, key: &ObjectKey) -> bool {
         let origin = self.objects.get(key).and_then(|it| it.origin.as_ref());
         let path = Vec::from_iter(origin.into_iter().flat_map(|it| it.file.split('/')));
         path.windows(3)
