@@ -2,7 +2,7 @@ apiVersion: kelson/v1
 kind: Package
 metadata: {name: postgresql}
 spec:
-  version: 2.2.0
+  version: 2.3.0
   description: A relational database with Patroni failover, TLS, backups and point-in-time recovery.
   homepage: https://www.postgresql.org
   license: PostgreSQL
@@ -68,6 +68,7 @@ spec:
     ca: {generate: certificateAuthority, rotate: [dev, production, production-v1], description: Signs the servers' certificates if `certificates` is empty.}
     ca-cert: {generate: template, template: "$(secrets.ca)", description: "The CA's certificate without its key, for clients."}
     archive-key: {generate: password, rotate: [], description: The archive's secret access key. Replace it with yours.}
+    archive-password: {generate: password, rotate: [], description: "Encrypts the archive, which cannot be read without it."}
   acceptsNewSecrets: [dev, production, production-v1]
   dependencies:
     - package: etcd
@@ -84,6 +85,8 @@ spec:
     - before: 2.1.0
       set: {requireTls: false, certificates: ""}
       note: This instance keeps its TLS settings. To require TLS with workload certificates, see the package's README.
+    - before: 2.3.0
+      note: The plans `backup` and `restore` now default to the application's database. An archive continues encrypted, in a new folder; delete the earlier ones once you no longer need them.
   connect:
     - {label: Primary, workload: "Stateful/$(vars.name)", port: sql, subset: primary}
     - {label: User and database, text: postgres}

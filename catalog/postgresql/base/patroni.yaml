@@ -30,18 +30,23 @@ x-patroni: &patroni
     ARCHIVE_ENDPOINT: "$(vars.archiveEndpoint)"
     ARCHIVE_INTERVAL: "$(vars.archiveInterval)"
     ARCHIVE_DAYS: "$(vars.archiveDays)"
+    ARCHIVE_PASSWORD: {secretRef: "$(vars.name)-archive-password"}
     RECOVER_FROM: "$(vars.recoverFrom)"
     RECOVER_TO: "$(vars.recoverTo)"
     AWS_ACCESS_KEY_ID: "$(vars.archiveAccessKey)"
     AWS_SECRET_ACCESS_KEY: {secretRef: "$(vars.name)-archive-key"}
     AWS_DEFAULT_REGION: "$(vars.archiveRegion)"
     AWS_EC2_METADATA_DISABLED: "true"
+    # Many S3 servers reject the checksum headers that boto3 otherwise sends.
+    AWS_REQUEST_CHECKSUM_CALCULATION: when_required
+    AWS_RESPONSE_CHECKSUM_VALIDATION: when_required
   files:
     - *script
     - *lock
     - {path: patroni.sh, source: ./patroni.sh}
     - {path: cluster/archive.py, source: ./cluster/archive.py}
     - {path: cluster/clients.py, source: ./cluster/clients.py}
+    - {path: cluster/encryption.py, source: ./cluster/encryption.py}
     - {path: cluster/formation.py, source: ./cluster/formation.py}
     - {path: cluster/monitor.py, source: ./cluster/monitor.py}
     - {path: cluster/reachability.py, source: ./cluster/reachability.py}
@@ -122,8 +127,14 @@ spec:
           APP_USER: "$(vars.user)"
           APP_DATABASE: "$(vars.database)"
           APP_PASSWORD: {secretRef: "$(vars.name)-app-password"}
-    - {name: backup, group: postgresql, goal: finish, run: {<<: *client, args: [postgresql.sh, backup]}}
-    - {name: restore, group: postgresql, goal: finish, run: {<<: *client, args: [postgresql.sh, restore]}}
+    - name: backup
+      group: postgresql
+      goal: finish
+      run:
+        <<: *client
+        args: [postgresql.sh, backup]
+        env: &application {<<: *env, APPLICATION: "$(vars.application)", APP_DATABASE: "$(vars.database)"}
+    - {name: restore, group: postgresql, goal: finish, run: {<<: *client, args: [postgresql.sh, restore], env: *application}}
   plans:
     - name: deploy
       phases: &start
@@ -137,7 +148,7 @@ spec:
         - {name: configure, group: postgresql, role: primary, tasks: [converge, password]}
     - {name: recover, phases: *start}
     - name: backup
-      parameters: &parameters [{name: FILE}, {name: DATABASE, default: postgres}]
+      parameters: &parameters [{name: FILE}, {name: DATABASE, default: ""}]
       phases: [{name: backup, group: postgresql, role: primary, tasks: [backup]}]
     - name: restore
       retries: 0

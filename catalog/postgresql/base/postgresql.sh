@@ -272,6 +272,8 @@ in_volume() {
 
 # libpq takes a name with = or :// for a connection string, and COPY escapes backslashes.
 check_parameters() {
+    [[ $APPLICATION != true ]] || : "${DATABASE:=$APP_DATABASE}"
+    : "${DATABASE:=postgres}"
     [[ $DATABASE != *=* && $DATABASE != *://* && $FILE$DATABASE != *[\\[:cntrl:]]* ]] ||
         fail "DATABASE cannot contain = or ://, and no parameter a backslash or a control character"
 }

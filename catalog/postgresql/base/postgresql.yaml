@@ -69,8 +69,14 @@ spec:
           APP_USER: "$(vars.user)"
           APP_DATABASE: "$(vars.database)"
           APP_PASSWORD: {secretRef: "$(vars.name)-app-password"}
-    - {name: backup, group: postgresql, goal: finish, run: {<<: *run, args: [postgresql.sh, backup]}}
-    - {name: restore, group: postgresql, goal: finish, run: {<<: *run, args: [postgresql.sh, restore]}}
+    - name: backup
+      group: postgresql
+      goal: finish
+      run:
+        <<: *run
+        args: [postgresql.sh, backup]
+        env: &application {PGPASSWORD: *internal, APPLICATION: "$(vars.application)", APP_DATABASE: "$(vars.database)"}
+    - {name: restore, group: postgresql, goal: finish, run: {<<: *run, args: [postgresql.sh, restore], env: *application}}
   plans:
     - name: deploy
       phases:
@@ -89,7 +95,7 @@ spec:
         - {name: empty, group: postgresql, role: primary, tasks: [init, server, password]}
         - {name: copy, group: postgresql, role: follower, tasks: [server]}
     - name: backup
-      parameters: &parameters [{name: FILE}, {name: DATABASE, default: postgres}]
+      parameters: &parameters [{name: FILE}, {name: DATABASE, default: ""}]
       phases: [{name: backup, group: postgresql, role: primary, tasks: [backup]}]
     - name: restore
       retries: 0

@@ -49,7 +49,17 @@ interrupt-archive)
     kelson status
     gateway resume
     ;;
+is-encrypted)
+    # Without the password, nothing in the archive has the header of gzip.
+    kelson exec postgresql -- env PYTHONPATH=cluster:lib:pypi ZONE=default python/bin/python3 -c '
+import archive
+store = archive.store("postgresql")
+found = [it for it in store.s3.Bucket("archive").objects.all() if it.key.endswith(".gz")]
+assert any("/wals/" in it.key for it in found) and any("/base/" in it.key for it in found)
+assert not any(it.get()["Body"].read(3) == b"\x1f\x8b\x08" for it in found)'
+    ;;
 recover-copy)
+    kelson secret show postgresql-archive-password | kelson secret encrypt copy-archive-password
     with_archive copy install postgresql --catalog catalog --name copy --profile production --set replicas=1 \
         --set etcd=postgresql-etcd --set recoverFrom=postgresql --set "recoverTo=$(cat "$SCRATCH/time")"
     kelson exec copy -- bash postgresql.sh sql -c 'select id from orders' | sort >"$SCRATCH/recovered"

@@ -23,9 +23,9 @@ spec:
     - wait: {}
     - shell: touch "$SCRATCH/stop"
     - finish: {}
-    - plan: {workload: "Stateful/$(vars.name)", name: backup, parameters: {FILE: orders.dump}}
+    - plan: {workload: "Stateful/$(vars.name)", name: backup, parameters: {FILE: orders.dump, DATABASE: postgres}}
     - check: [erase]
-    - plan: {workload: "Stateful/$(vars.name)", name: restore, parameters: {FILE: orders.dump}}
+    - plan: {workload: "Stateful/$(vars.name)", name: restore, parameters: {FILE: orders.dump, DATABASE: postgres}}
     - check: [verify]
     # Unlike in the drill, etcd still knows the replaced database.
     - check: [sql, "create role reports login password 'ours'"]

@@ -20,6 +20,7 @@ spec:
     - check: [mark]
     - check: [erase]
     - check: [archived]
+    - shell: sh operate.sh is-encrypted
     - shell: sh operate.sh recover-copy
     - shell: sh operate.sh interrupt-archive
     - wait: {}

@@ -20,6 +20,6 @@ spec:
     - check: [standbys, sync, "1"]
     - check: [verify]
     - plan: {workload: "Stateful/$(vars.name)", name: backup, parameters: {FILE: "${SCRATCH}/dump"}}
-    - check: [erase]
+    - check: [application, "3"]
     - plan: {workload: "Stateful/$(vars.name)", name: restore, parameters: {FILE: "${SCRATCH}/dump"}}
-    - check: [verify]
+    - check: [application, "3"]

@@ -1,8 +1,8 @@
 """Continuous archiving and point-in-time recovery, with Barman's cloud commands.
 
-The archive is ARCHIVE_URL/NAMESPACE/NAME/HISTORY. A new database, a major upgrade and a recovery
-each start a history, so none overwrites the WAL of another. Barman and boto3 are loaded only in
-child processes, which return their memory.
+The archive is ARCHIVE_URL/NAMESPACE/NAME/HISTORY. A new database, a major upgrade, a recovery and
+a new password each start a history, so none overwrites the WAL of another. Barman and boto3 are
+loaded only in child processes, which return their memory.
 """
 
 import json
@@ -15,6 +15,7 @@ from importlib import import_module
 from typing import Any
 from urllib.parse import urlsplit
 
+import encryption
 from clients import ERRORS, sql
 from settings import (
     ENV,
@@ -48,7 +49,7 @@ def url_of(instance: str) -> str:
 
 def own_history() -> str:
     file = PGDATA / HISTORY_FILE
-    return file.read_text() if file.exists() else str(system_id(PGDATA))
+    return (file.read_text() if file.exists() else str(system_id(PGDATA))) + encryption.suffix()
 
 
 def call(*arguments: str) -> str:
@@ -94,7 +95,7 @@ def recover(major: int) -> bool:
         except ValueError as error:
             raise ScriptError(f"invalid option recoverTo: {error}") from error
         suffix = f"-to-{target:%Y%m%dT%H%M%S%f}"
-        if any(it["history"].endswith(suffix) for it in backups):
+        if any(suffix in it["history"] for it in backups):
             raise ScriptError(f"{source} was already recovered to this time: change recoverTo")
         backups = [it for it in backups if end_of(it) <= target.timestamp()]
         options = [f"--recovery_target_time={target}"]
@@ -103,6 +104,12 @@ def recover(major: int) -> bool:
     backup = backups[-1]
     if backup["major"] != major:
         raise ScriptError(f"the backup is of PostgreSQL {backup['major']}: set the option version")
+    if not encryption.can_read(backup["history"]):
+        secret = f"{source.rpartition('/')[2]}-archive-password"
+        raise ScriptError(
+            f"the archive is encrypted with another password: copy it with `kelson secret show "
+            f"{secret} | kelson secret encrypt {name}-archive-password`, and commit"
+        )
     print(f"recovering from the base backup {backup['id']} to {ENV['RECOVER_TO']}")
     ENV["RECOVER_HISTORY"] = backup["history"]
     shutil.rmtree(VOLUME / "new", ignore_errors=True)
@@ -188,6 +195,7 @@ def main(command: str, *arguments: str) -> None:
     if not ENV["ARCHIVE_URL"]:
         raise OperationError("the option archiveUrl is not set")
     trust_workload_ca()
+    encryption.install()
     own = (ENV["NAME"], own_history())
     source = (ENV["RECOVER_FROM"], ENV.get("RECOVER_HISTORY", ""))
     if command == "list":
