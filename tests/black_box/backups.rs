@@ -561,7 +561,11 @@ fn slow_data_a_replaced_or_mistyped_repository_holds_until_it_is_accepted() -> R
     assert!(dev.run(&create)?.stderr.contains("is gone"));
     shell(site.outside.path(), "mv second store/default")?;
 
-    commit_store(&site.repo, &site.outside.path().join("stroe"), "store-key")?;
+    commit_store(
+        &site.repo,
+        &site.outside.path().join("far/away"),
+        "store-key",
+    )?;
     let new = DB
         .replace("BACKUP", "store: offsite, schedule: manual")
         .replace("name: db", "name: new");
@@ -571,9 +575,9 @@ fn slow_data_a_replaced_or_mistyped_repository_holds_until_it_is_accepted() -> R
         Ok(dev
             .run(&["status", "new", "-o", "json"])?
             .stdout
-            .contains("store has one"))
+            .contains("it had one at"))
     })?;
-    assert!(!site.outside.path().join("stroe").exists());
+    assert!(!site.outside.path().join("far").exists());
     dev.ok(&accept)?;
     dev.ok(&["wait", "new"]).map(drop)
 }

@@ -62,7 +62,7 @@ pub struct Access {
 pub struct Expected {
     /// The ID that the repository must have.
     pub id: Option<String>,
-    /// The other location at which the cluster that this one was restored from had it.
+    /// Where the store had its repository, if its URL has changed since.
     pub former_location: Option<String>,
     /// The locations of the cluster's stores. A repository there is no sign of a mistake.
     pub declared: Vec<String>,

@@ -172,7 +172,7 @@ impl fmt::Display for Error {
             ),
             ErrorKind::Damaged => (
                 DAMAGED,
-                "other backups may be intact, and `restic check --read-data` tells how to repair it",
+                "other backups may be intact; move the packs that `restic check --read-data` names out of the store, and back up again",
             ),
             ErrorKind::Locked => (
                 "the repository is locked",

@@ -104,10 +104,7 @@ impl Store {
                  mount or the bucket's lifecycle rules, and put it back"
             )
         } else if let Some(former) = &expected.former_location {
-            format!(
-                "the store has no repository, but the restored cluster had one at {former}; \
-                 correct `url`"
-            )
+            format!("the store has no repository, but it had one at {former}; correct `url`")
         } else if let Some(nearby) = self.nearby().await {
             format!("the store has no repository, but {nearby} has one; correct `url`")
         } else {

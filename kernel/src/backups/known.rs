@@ -21,15 +21,18 @@ pub(super) fn expectation(state: &State, owner: &ObjectKey, location: &str) -> (
     let is_here = known.location == location;
     let is_accepted = is_here && known.id.is_empty() && known.accepted != Index(0);
     let id = Some(known.id).filter(|it| !it.is_empty());
-    // In a running cluster, a new URL is a decision. After a restore, it is where the data must be.
-    let has_moved = id.is_some() && !is_here && known.cluster != state.cluster;
+    let former_location =
+        (id.is_some() && !is_here).then(|| match known.cluster == state.cluster {
+            true => known.location,
+            false => format!("{} before the cluster was restored", known.location),
+        });
     let stores = state.backup_repositories();
     let stores = stores.filter_map(|(key, name)| state.backup_store(&key.namespace, &name).ok());
     let declared = BTreeSet::from_iter(stores.filter_map(|it| it.location().ok()));
     let is_used = is_here && id.is_some() || status.is_used && status.location == location;
     let expected = Expected {
         id: id.filter(|_| is_here),
-        former_location: has_moved.then_some(known.location),
+        former_location,
         declared: declared
             .into_iter()
             .filter(|it| is_near(it, location))
