@@ -10,7 +10,6 @@ use kelson_model::id::Digest;
 use kelson_trust::{ExternalTls, Proxies, outbound_client, read_up_to, root_cause};
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use reqwest::{Client, Url};
-use ring::hmac;
 use tokio::process::Command;
 
 use crate::access::{Access, trimmed};
@@ -289,8 +288,7 @@ impl Bucket {
             .split('/')
             .chain([statement.as_str()])
             .fold(secret, |key, text| {
-                let key = hmac::Key::new(hmac::HMAC_SHA256, &key);
-                hmac::sign(&key, text.as_bytes()).as_ref().to_vec()
+                kelson_trust::hmac_sha256(&key, text.as_bytes())
             });
         let (id, signature) = (trimmed(&access.access_key), hex::encode(signature));
         let credential = format!("Credential={id}/{scope}, SignedHeaders={names}");

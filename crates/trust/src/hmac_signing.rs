@@ -1,9 +1,15 @@
-//! HMAC signatures and shared-secret checks for webhooks.
+//! HMAC signatures and shared-secret checks, for webhooks and S3.
 
 use ring::hmac;
 
 use crate::redacted_string::Secret;
 use crate::token::{hash_of, is_same_hash};
+
+/// The HMAC-SHA256 of a message.
+pub fn hmac_sha256(key: &[u8], message: &[u8]) -> Vec<u8> {
+    let key = hmac::Key::new(hmac::HMAC_SHA256, key);
+    hmac::sign(&key, message).as_ref().to_vec()
+}
 
 impl Secret {
     /// The HMAC-SHA256 of these parts, one after the other, in lower-case hex digits.

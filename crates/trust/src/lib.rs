@@ -66,6 +66,7 @@ pub use epoch::{EpochFence, next_epoch};
 pub use error::TrustError;
 pub use external_tls::ExternalTls;
 pub use github_app::github_app_jwt;
+pub use hmac_signing::hmac_sha256;
 pub use htpasswd::{Htpasswd, HtpasswdError};
 pub use identity::{CertificateInfo, Identity, member_host};
 pub use kelson_http_client::{HttpClient, HttpError, HttpStream};

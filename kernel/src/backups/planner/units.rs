@@ -2,7 +2,8 @@
 //!
 //! *Guarantees*: when one of a task's volumes is due, one job backs up all that have its store.
 //! A backup of an object starts only after each of its dependencies has had one since it became
-//! due, unless that has just failed or is paused. Both follow from the state, so they outlast a leader.
+//! due, unless that has just failed or is paused. Both follow from the state, so they outlast a
+//! leader.
 
 use std::collections::BTreeSet;
 
