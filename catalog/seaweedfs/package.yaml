@@ -2,7 +2,7 @@ apiVersion: kelson/v1
 kind: Package
 metadata: {name: seaweedfs}
 spec:
-  version: 1.1.0
+  version: 1.2.0
   description: An S3 object store, replicated and authenticated.
   homepage: https://github.com/seaweedfs/seaweedfs
   license: Apache-2.0
@@ -18,8 +18,8 @@ spec:
     spread: {type: string, enum: [node, zone], immutable: true, description: "What the copies of an object never share. A node without a zone counts as its own."}
     tls: {type: boolean, description: Serve S3 over HTTPS instead of HTTP.}
     s3Flags: {type: string, description: "Further flags of `weed s3`, separated by spaces."}
-    backupStore: {type: string, profiles: [production], description: BackupStore for the volume servers. Set it on the etcd instance too. Empty disables backups.}
-    backupSchedule: {type: string, profiles: [production], description: "When to take a backup, as a cron expression in UTC. Choose a time just after that of etcd."}
+    backupStore: {type: string, description: BackupStore for the objects and their names. Empty disables backups.}
+    backupSchedule: {type: string, description: "When to take a backup, as a cron expression in UTC."}
     etcd: {type: string, profiles: [production], pattern: ".+", immutable: true, description: The etcd instance for metadata.}
     accessKey: {type: string, pattern: "[A-Za-z0-9_-]{3,64}", description: ID of the S3 key.}
     cpus: {type: cpus, description: CPU share of each volume server and gateway.}
@@ -30,7 +30,7 @@ spec:
     ca: {generate: certificateAuthority, rotate: [dev, production], description: Signs the certificates of the servers. It grants full access.}
     root-ca: {generate: certificateAuthority, rotate: [dev, production], description: "Signs ca, and grants the same access. Rotate one at a time."}
   dependencies:
-    - {package: etcd, option: etcd, suffix: etcd}
+    - {package: etcd, option: etcd, suffix: etcd, forward: [backupStore, backupSchedule]}
   connect:
     - {label: S3 endpoint, workload: "Stateful/$(vars.name)", port: s3}
     - {label: Access key, text: "$(vars.accessKey)"}

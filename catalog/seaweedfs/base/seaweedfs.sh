@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Usage: seaweedfs.sh master | volume | gateway | repair | has-leader | serves | evacuate | shell [COMMAND...]
+# Usage: seaweedfs.sh master | volume | gateway | repair | has-leader | serves | evacuate | dump | shell [COMMAND...]
 set -euo pipefail
 umask 077
 PATH="$PWD/env/bin:$PATH"
@@ -113,6 +113,22 @@ follow_rotation() {
     start_s3
 }
 
+# The shell exits with 0 even if a command fails, so these two look for its summary.
+dump() {
+    shell "fs.meta.save -o $PWD/names.dump /" | grep 'is saved to' >&2
+    cat names.dump
+    rm names.dump
+}
+
+load_dump() {
+    [ -f data/names.dump ] || return 0
+    until shell "fs.meta.load -v=false $PWD/data/names.dump" | grep 'is loaded'; do
+        echo "the restored names are not loaded yet; retrying" >&2
+        sleep 2
+    done
+    rm data/names.dump
+}
+
 gateway() {
     if [ -d data ]; then
         write_synchronously
@@ -133,6 +149,7 @@ END
     # Two processes, because the filer's embedded S3 server assumes the default gRPC port.
     weed -logtostderr filer "${addresses[@]}" -master "$seeds" -port "$PORT_FILER" -port.grpc "$PORT_FILER_RPC" &
     local filer=$!
+    load_dump
     start_s3
     trap : HUP
     while kill -0 "$filer" && kill -0 "$s3"; do
@@ -267,7 +284,7 @@ master | volume | gateway | repair | evacuate)
     cross_sign
     "$1"
     ;;
-serves | shell) "$@" ;;
+serves | dump | shell) "$@" ;;
 has-leader) has_leader ;;
 *) echo "unknown command: $1" >&2 && exit 2 ;;
 esac

@@ -36,7 +36,15 @@ spec:
         dependencies: [{client: conda, lockfile: seaweedfs.lock, path: env}]
       resources: &resources {cpus: $(vars.cpus), memory: $(vars.memory)}
       ports: [{name: volume, servicePort: 8080}, {name: volume-rpc, servicePort: 18080}, &metrics {name: metrics, servicePort: 9327}]
-      volumes: [{name: data, size: $(vars.disk), path: data}]
+      volumes:
+        - name: data
+          size: $(vars.disk)
+          path: data
+          backup:
+            store: "$(vars.backupStore)"
+            schedule: "$(vars.backupSchedule)"
+            # Data files are append-only, so a live copy is valid once its index is rebuilt.
+            exclude: ["*.idx", "*.sdx", "*.cpd", "*.cpx"]
       readiness: {tcp: {port: volume-rpc}, interval: 2s}
       health: &health {http: {port: metrics, path: /metrics}, timeout: 5s, failures: 4, grace: 1h}
       stop: {grace: 30s}
@@ -68,7 +76,14 @@ spec:
         - {name: filer, servicePort: 8888}
         - {name: filer-rpc, servicePort: 18888}
         - *metrics
-      volumes: [{name: metadata, size: 1Gi, path: data}]
+      volumes:
+        - name: metadata
+          size: 1Gi
+          path: data
+          backup:
+            store: "$(vars.backupStore)"
+            schedule: "$(vars.backupSchedule)"
+            dump: {command: bash, args: [seaweedfs.sh, dump], file: names.dump}
       health: *health
       readiness: {command: {command: bash, args: [seaweedfs.sh, serves]}, interval: 3s, timeout: 5s}
     - name: repair

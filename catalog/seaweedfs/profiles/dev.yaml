@@ -15,3 +15,5 @@ spec:
     cpus: 0.1
     memory: 512Mi
     disk: 10Gi
+    backupStore: ""
+    backupSchedule: "@daily"

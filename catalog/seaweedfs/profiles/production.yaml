@@ -12,8 +12,6 @@ spec:
     cpus: 0.5
     memory: 1Gi
     disk: 50Gi
-    backupStore: ""
-    backupSchedule: "15 0 * * *"
   patches:
     - target: {kind: Stateful}
       merge:
@@ -25,13 +23,6 @@ spec:
           tasks:
             - name: volume
               run: {env: {MASTERS: "3"}}
-              volumes:
-                - name: data
-                  backup:
-                    store: "$(vars.backupStore)"
-                    schedule: "$(vars.backupSchedule)"
-                    # Data files are append-only, so a live copy is valid once its index is rebuilt.
-                    exclude: ["*.idx", "*.sdx", "*.cpd", "*.cpx"]
               placement: &apart
                 constraints: [{attribute: machine, unique: true}]
                 preferences: [{attribute: zone, without: "Stateful/$(vars.name)"}]

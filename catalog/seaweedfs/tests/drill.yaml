@@ -11,7 +11,6 @@ spec:
     cpus: 0.25
     memory: 512Mi
     disk: 1Gi
-    etcd.backupStore: drill
     etcd.memory: 256Mi
     etcd.disk: 1Gi
   client: client.yaml
