@@ -2,7 +2,7 @@ apiVersion: kelson/v1
 kind: Package
 metadata: {name: kafka}
 spec:
-  version: 2.0.0
+  version: 2.0.1
   description: A replicated event log for streaming and messaging, in KRaft mode.
   homepage: https://kafka.apache.org
   license: Apache-2.0

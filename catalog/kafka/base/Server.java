@@ -18,6 +18,7 @@ import java.net.InetSocketAddress;
 import java.net.Socket;
 import java.nio.file.Files;
 import java.nio.file.Path;
+import java.time.Duration;
 import java.util.HashMap;
 import java.util.List;
 import java.util.Map;
@@ -87,13 +88,21 @@ public final class Server {
         var server = new KafkaRaftServer(config, Time.SYSTEM);
         broker = ((scala.Option<?>) field(server, "broker")).getOrElse(() -> null);
         shared = (SharedServer) field(server, "sharedServer");
-        Runtime.getRuntime().addShutdownHook(new Thread(server::shutdown));
+        Runtime.getRuntime().addShutdownHook(new Thread(() -> stop(server)));
         server.startup();
         if (broker != null) {
             uncordon();
         }
         STARTED.countDown();
         server.awaitShutdown();
+    }
+
+    /** Without a quorum, a controlled shutdown would use the time that closing the logs needs. */
+    private static void stop(KafkaRaftServer server) {
+        if (broker != null) {
+            broker.shutdown(Duration.ofSeconds(20));
+        }
+        server.shutdown();
     }
 
     private static Object field(KafkaRaftServer server, String name) throws ReflectiveOperationException {

@@ -37,8 +37,8 @@ x-backup: &backup
 x-server: &server
   readiness: {http: {port: metrics, path: /ready}, interval: 2s, timeout: 10s, failures: 2}
   health: {http: {port: metrics, path: /live}, grace: 10m, timeout: 10s, failures: 6}
-  # A broker without a quorum cannot do a controlled shutdown, and uses all of this.
-  stop: {grace: 15s}
+  # A broker that is killed before it has flushed and closed its logs recovers them at its next start.
+  stop: {grace: 5m}
 x-operation: &operation {group: broker, goal: finish, resources: {memory: 384Mi}}
 spec:
   groups:
