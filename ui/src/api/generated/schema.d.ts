@@ -1850,11 +1850,13 @@ export interface components {
         BackupMethod: "live" | "quiesced" | "dump" | "snapshot";
         BackupOrigin: {
             dump: string | null;
+            mask?: boolean | null;
             object: components["schemas"]["ObjectKey"];
             volume: string;
         };
         BackupOriginInput: {
             dump?: string | null;
+            mask?: boolean | null;
             object: components["schemas"]["ObjectKeyInput"];
             volume: string;
         };
@@ -3466,6 +3468,7 @@ export interface components {
             fromKind?: string | null;
             fromName?: string | null;
             fromNamespace?: components["schemas"]["Namespace"] | null;
+            mask?: boolean | null;
             onlyMissing?: boolean;
             /** Format: uint32 */
             slot?: number | null;
