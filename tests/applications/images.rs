@@ -57,6 +57,9 @@ impl Recipe {
 
 fn pip_install(root: &Path, requirements: &Path) -> Result<PathBuf> {
     let target = root.with_extension(Digest::of(&fs::read(requirements)?).hex());
+    // Tests of one application run at the same time.
+    let lock = fs::File::create(target.with_extension("lock"))?;
+    lock.lock()?;
     if !target.exists() {
         let work = tempfile::tempdir_in(root.parent().unwrap())?;
         let staged = work.path().join("packages");
