@@ -35,7 +35,7 @@ pub(crate) fn lose_every_disk(
     let declared = format!(
         "{{apiVersion: kelson/v1, kind: BackupStore, metadata: {{name: offsite}},
           spec: {{url: 'file://{}', password: {{secretRef: backup-key}}}}}}",
-        store.path().display()
+        store.path().join("store").display()
     );
     fs::write(deploy.join("kelson/store.yaml"), declared)?;
     let guide = fs::read_to_string(programs::workspace()?.join("docs/guides/backups.md"))?;
