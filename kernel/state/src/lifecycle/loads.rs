@@ -38,10 +38,11 @@ pub(crate) fn finish(state: &mut State, context: &Context, transfer: &Transfer) 
         return revert(state, context, transfer, &why);
     }
     complete(state, context, transfer, &transfer.replaced);
-    // Their endpoints have changed.
+    // Their endpoints have changed, and so has the health of the workloads that mount a Volume.
     let tasks = state.tasks_of_slots(&transfer.slots);
-    for id in Vec::from_iter(tasks.into_iter().map(|it| it.id())) {
+    for (id, object) in Vec::from_iter(tasks.into_iter().map(|it| (it.id(), it.object().clone()))) {
         state.touch_task(id);
+        state.resend_to_scheduler(&object);
     }
 }
 
