@@ -86,6 +86,13 @@ def fields(value: Any, path: str = "") -> set[str]:
     return {path}
 
 
+# The flags that the changelog's breaking changes tell users to add.
+UPGRADE_STEPS = {
+    "resume CronJob/report": "--anyway",
+    "snapshot save ../saved": "--without-keys",
+}
+
+
 def api(box: Sandbox) -> Any:
     """Runs probes.txt, and records each status or exit code, error code and field."""
     box.start_kernel("kernel")
@@ -95,7 +102,7 @@ def api(box: Sandbox) -> Any:
             continue
         method, rest = line.split(" ", 1)
         if method == "kelson":
-            done = box.run(f"{rest} -o json")
+            done = box.run(f"{rest} {UPGRADE_STEPS.get(rest, '')} -o json")
             status, answer = done.returncode, documents(done.stdout)
         else:
             path, _, body = rest.partition(" ")
