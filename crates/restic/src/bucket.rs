@@ -1,15 +1,14 @@
-//! Reads and lists the objects of an S3 bucket, with Signature Version 4.
+//! Reads, lists and moves the objects of an S3 bucket.
 //!
 //! restic's first request is a HEAD, whose error has no body, and its `init` creates a missing
 //! bucket. One listing shows the server's own explanation, the addressing that it takes, and
 //! whether it has ListObjectsV2. If that listing is inconclusive, restic runs with its defaults.
 
 use std::collections::BTreeSet;
+use std::time::SystemTime;
 
-use kelson_model::id::Digest;
-use kelson_trust::{ExternalTls, Proxies, outbound_client, read_up_to, root_cause};
-use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
-use reqwest::{Client, Url};
+use kelson_trust::{AwsSigner, ExternalTls, Proxies, outbound_client, read_up_to, root_cause};
+use reqwest::{Client, RequestBuilder, Url};
 use tokio::process::Command;
 
 use crate::access::{Access, trimmed};
@@ -18,12 +17,6 @@ use crate::store::CONNECT_TIMEOUT;
 
 /// A page of a listing has up to 1,000 keys.
 const MAX_BODY: usize = 1 << 20;
-const ESCAPED_IN_QUERY: &AsciiSet = &NON_ALPHANUMERIC
-    .remove(b'-')
-    .remove(b'.')
-    .remove(b'_')
-    .remove(b'~');
-const ESCAPED_IN_PATH: &AsciiSet = &ESCAPED_IN_QUERY.remove(b'/');
 /// The codes with which Alibaba OSS and Tencent COS demand virtual-hosted addressing.
 const PATH_STYLE_FORBIDDEN: [&str; 2] = ["SecondLevelDomainForbidden", "PathStyleDomainForbidden"];
 
@@ -207,20 +200,41 @@ impl Bucket {
     }
 
     async fn get(&self, key: &str, query: &[(&str, &str)]) -> Result<Vec<u8>, Failure> {
-        let unanswered = |message| Failure {
-            message,
-            ..Failure::default()
+        let url = Url::parse_with_params(&self.url(key), query);
+        let url = url.map_err(|it| unanswered(it.to_string()))?;
+        self.send(self.client.get(url)).await
+    }
+
+    /// Moves an object below the store's location. The original stays unless the copy is confirmed.
+    pub(crate) async fn rename(&self, from: &str, to: &str) -> Result<(), Error> {
+        let [from, to] = [from, to].map(|it| key_of(&self.access.location, it));
+        let source = AwsSigner::escape_path(&format!("/{}/{from}", self.name));
+        let copy = self.client.put(self.url(&to)).header("content-length", 0);
+        let moved = async {
+            let copied = self.send(copy.header("x-amz-copy-source", source)).await?;
+            // A copy can fail after its status is sent.
+            if !String::from_utf8_lossy(&copied).contains("<CopyObjectResult") {
+                return Err(unanswered("the copy was not confirmed".to_owned()));
+            }
+            self.send(self.client.delete(self.url(&from))).await
         };
-        let url = self.url(key, query);
-        let url = Url::parse(&url).map_err(|it| unanswered(it.to_string()))?;
-        let mut request = self.client.get(url.clone());
-        for (name, value) in self.signed_headers(&url) {
-            request = request.header(name, value);
-        }
-        let mut response = request
-            .send()
-            .await
-            .map_err(|it| unanswered(root_cause(it)))?;
+        let failed = |it: Failure| Error::failed(format!("{}, moving {from}", it.message));
+        moved.await.map(drop).map_err(failed)
+    }
+
+    async fn send(&self, request: RequestBuilder) -> Result<Vec<u8>, Failure> {
+        let mut request = request.build().map_err(|it| unanswered(root_cause(it)))?;
+        let signer = AwsSigner {
+            access_key: trimmed(&self.access.access_key),
+            secret_key: trimmed(&self.access.secret_key),
+            session_token: self.access.session_token.as_deref().map(trimmed),
+            region: &self.region,
+            service: "s3",
+        };
+        let signed = signer.sign(&mut request, SystemTime::now());
+        signed.map_err(unanswered)?;
+        let response = self.client.execute(request).await;
+        let mut response = response.map_err(|it| unanswered(root_cause(it)))?;
         let body = read_up_to(&mut response, MAX_BODY).await;
         let (status, body) = (
             response.status(),
@@ -241,8 +255,7 @@ impl Bucket {
         })
     }
 
-    /// The URL in its canonical form, which is what is signed.
-    fn url(&self, key: &str, query: &[(&str, &str)]) -> String {
+    fn url(&self, key: &str) -> String {
         let Self {
             scheme,
             server,
@@ -253,48 +266,14 @@ impl Bucket {
             true => (format!("{name}.{server}"), key.to_owned()),
             false => (server.clone(), format!("{name}/{key}")),
         };
-        let pairs = query.iter().map(|(name, value)| {
-            format!("{name}={}", utf8_percent_encode(value, ESCAPED_IN_QUERY))
-        });
-        let query = Vec::from_iter(BTreeSet::from_iter(pairs)).join("&");
-        let path = utf8_percent_encode(&path, ESCAPED_IN_PATH);
-        let url = format!("{scheme}//{host}/{path}?{query}");
-        url.trim_end_matches('?').to_owned()
+        format!("{scheme}//{host}/{}", AwsSigner::escape_path(&path))
     }
+}
 
-    fn signed_headers(&self, url: &Url) -> Vec<(&'static str, String)> {
-        let (access, now) = (&self.access, jiff::Timestamp::now());
-        let time = now.strftime("%Y%m%dT%H%M%SZ").to_string();
-        let scope = format!("{}/{}/s3/aws4_request", now.strftime("%Y%m%d"), self.region);
-        let payload = Digest::of(&[]).hex().to_owned();
-        let mut headers = vec![
-            ("host", url.authority().to_owned()),
-            ("x-amz-content-sha256", payload.clone()),
-            ("x-amz-date", time.clone()),
-        ];
-        let token = access.session_token.as_deref().map(trimmed);
-        headers.extend(token.map(|it| ("x-amz-security-token", it.to_owned())));
-        let names = Vec::from_iter(headers.iter().map(|it| it.0)).join(";");
-        let lines = Vec::from_iter(headers.iter().map(|it| format!("{}:{}\n", it.0, it.1)));
-        let (path, query) = (url.path(), url.query().unwrap_or_default());
-        let request = format!(
-            "GET\n{path}\n{query}\n{}\n{names}\n{payload}",
-            lines.concat()
-        );
-        let request = Digest::of(request.as_bytes());
-        let statement = format!("AWS4-HMAC-SHA256\n{time}\n{scope}\n{}", request.hex());
-        let secret = format!("AWS4{}", trimmed(&access.secret_key)).into_bytes();
-        let signature = scope
-            .split('/')
-            .chain([statement.as_str()])
-            .fold(secret, |key, text| {
-                kelson_trust::hmac_sha256(&key, text.as_bytes())
-            });
-        let (id, signature) = (trimmed(&access.access_key), hex::encode(signature));
-        let credential = format!("Credential={id}/{scope}, SignedHeaders={names}");
-        let authorization = format!("AWS4-HMAC-SHA256 {credential}, Signature={signature}");
-        headers.push(("authorization", authorization));
-        headers
+fn unanswered(message: String) -> Failure {
+    Failure {
+        message,
+        ..Failure::default()
     }
 }
 

@@ -1,4 +1,4 @@
-//! HMAC signatures and shared-secret checks, for webhooks and S3.
+//! HMAC signatures and shared-secret checks, for webhooks and AWS.
 
 use ring::hmac;
 
@@ -6,7 +6,7 @@ use crate::redacted_string::Secret;
 use crate::token::{hash_of, is_same_hash};
 
 /// The HMAC-SHA256 of a message.
-pub fn hmac_sha256(key: &[u8], message: &[u8]) -> Vec<u8> {
+pub(crate) fn hmac_sha256(key: &[u8], message: &[u8]) -> Vec<u8> {
     let key = hmac::Key::new(hmac::HMAC_SHA256, key);
     hmac::sign(&key, message).as_ref().to_vec()
 }

@@ -66,7 +66,6 @@ pub use epoch::{EpochFence, next_epoch};
 pub use error::TrustError;
 pub use external_tls::ExternalTls;
 pub use github_app::github_app_jwt;
-pub use hmac_signing::hmac_sha256;
 pub use htpasswd::{Htpasswd, HtpasswdError};
 pub use identity::{CertificateInfo, Identity, member_host};
 pub use kelson_http_client::{HttpClient, HttpError, HttpStream};
@@ -74,8 +73,8 @@ pub use key::PrivateKey;
 pub use listener::{Listener, ListenerLimits, Peer, TlsRequiredError};
 pub use oidc::{ExpectedClaims, FetchError, OidcIdentity, OidcTokenError, ProviderKeys};
 pub use outbound::{
-    Fetcher, OutboundError, OutboundRequest, OutboundResponse, Proxies, Redactor, is_loopback_url,
-    outbound_client, parse_headers, read_up_to, retry_after, root_cause,
+    AwsSigner, Fetcher, OutboundError, OutboundRequest, OutboundResponse, Proxies, Redactor,
+    is_loopback_url, outbound_client, parse_headers, read_up_to, retry_after, root_cause,
 };
 pub use peer_tls::PeerIdentity;
 pub use redacted_string::Secret;

@@ -13,7 +13,11 @@ use super::prometheus::Prometheus;
 const MAX_NAME_BYTES: usize = 63;
 const MIN_WEBHOOK_SECRET: usize = 16;
 const FORGE_FIELDS: [&str; 3] = ["forge", "api", "repository"];
-const SINGLE_LINE: [&str; 11] = [
+const SINGLE_LINE: [&str; 15] = [
+    "aws-region",
+    "aws-access-key",
+    "aws-secret-key",
+    "aws-session-token",
     "app-id",
     "routing-key",
     "endpoint",
@@ -42,7 +46,7 @@ pub(super) fn public_fields(kind: ConfigKind) -> &'static [&'static str] {
         ],
         ConfigKind::Git => &["url", "sources", "ca.pem", "known_hosts", "insecure"],
         ConfigKind::Webhook => &[],
-        ConfigKind::Prometheus => &["url", "namespaces", "ca.pem"],
+        ConfigKind::Prometheus => &["url", "namespaces", "ca.pem", "aws-region"],
         ConfigKind::Registry => &["mirrors", "insecure", "ca.pem", "namespaces"],
         ConfigKind::LogSink => &[
             "url",
@@ -71,7 +75,16 @@ fn secret_fields(kind: ConfigKind) -> &'static [&'static str] {
         ConfigKind::Webhook => &["secret"],
         ConfigKind::Registry => &["credentials"],
         ConfigKind::LogSink => &["headers", "client.pem"],
-        ConfigKind::Prometheus => &["token", "username", "password", "headers", "client.pem"],
+        ConfigKind::Prometheus => &[
+            "token",
+            "username",
+            "password",
+            "headers",
+            "client.pem",
+            "aws-access-key",
+            "aws-secret-key",
+            "aws-session-token",
+        ],
     }
 }
 

@@ -4,11 +4,12 @@
 //! shown to the workload's team, so they contain no credentials and, of a response, only its error
 //! message.
 
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
 use kelson_model::config::ConfigValues;
 use kelson_trust::{
-    ExternalTls, Proxies, Redactor, outbound_client, parse_headers, read_up_to, root_cause,
+    AwsSigner, ExternalTls, Proxies, Redactor, outbound_client, parse_headers, read_up_to,
+    root_cause,
 };
 use reqwest::header::{AUTHORIZATION, HeaderMap};
 use reqwest::{Client, Request, StatusCode, Url};
@@ -19,6 +20,12 @@ pub(crate) const QUERY_TIMEOUT: Duration = Duration::from_secs(5);
 const MAX_RESPONSE_BYTES: usize = 64 << 10;
 const PARTIAL: &str = "the result is partial, because some of the server's storage is unavailable";
 const AGGREGATE: &str = "aggregate the result with sum() or max()";
+const AWS_FIELDS: [&str; 4] = [
+    "aws-region",
+    "aws-access-key",
+    "aws-secret-key",
+    "aws-session-token",
+];
 
 pub(crate) struct Prometheus {
     client: Client,
@@ -46,6 +53,13 @@ impl Prometheus {
         }
         if has("username") != has("password") || has("token") && has("password") {
             return Err("set either `token`, or both `username` and `password`".to_owned());
+        }
+        if AWS_FIELDS.into_iter().any(has)
+            && (aws_signer(values).is_none() || has("token") || has("password"))
+        {
+            return Err("to sign queries, set `aws-region`, `aws-access-key` and \
+                        `aws-secret-key`, and neither `token` nor `password`"
+                .to_owned());
         }
         if values.list("namespaces").next().is_none() {
             return Err("`namespaces` is required: those that may query it, or *".to_owned());
@@ -85,7 +99,10 @@ impl Prometheus {
 
     /// Runs an instant query, and returns its one value in thousandths.
     pub(crate) async fn query(&self, expr: &str) -> Result<u64, String> {
-        let request = self.request(expr).map_err(failure)?;
+        let mut request = self.request(expr).map_err(failure)?;
+        if let Some(signer) = aws_signer(&self.values) {
+            signer.sign(&mut request, SystemTime::now())?;
+        }
         let mut secrets = Redactor::default();
         secrets.add_headers(request.headers());
         let mut response = self.client.execute(request).await.map_err(failure)?;
@@ -118,6 +135,18 @@ impl Prometheus {
             Err(format!("HTTP {status}{}", why()))
         }
     }
+}
+
+/// The signer for Amazon Managed Service for Prometheus, if the entry has its fields.
+fn aws_signer(values: &ConfigValues) -> Option<AwsSigner<'_>> {
+    let [region, access_key, secret_key, session_token] = AWS_FIELDS.map(|it| values.get(it));
+    Some(AwsSigner {
+        access_key: access_key?,
+        secret_key: secret_key?,
+        session_token,
+        region: region?,
+        service: "aps",
+    })
 }
 
 fn failure(error: reqwest::Error) -> String {

@@ -341,6 +341,11 @@ async fn a_query_follows_no_redirect_reads_a_bounded_response_and_quotes_no_cred
             json!({"username": "a", "password": "secret"}),
             "failed: Basic …",
         ),
+        (
+            "echo",
+            json!({"aws-region": "eu-west-1", "aws-access-key": "id", "aws-secret-key": "key"}),
+            "/eu-west-1/aps/aws4_request, SignedHeaders=",
+        ),
         ("moved", json!({}), "redirects are not followed"),
         ("large", json!({}), "exceeds 65536 bytes"),
         ("partial", json!({}), "may be partial"),
@@ -372,6 +377,10 @@ fn an_invalid_server_entry_names_its_field() {
         (
             json!({"url": "http://localhost", "password": "b"}),
             "both `username`",
+        ),
+        (
+            json!({"url": "http://localhost", "aws-region": "eu-west-1"}),
+            "to sign queries",
         ),
         (
             json!({"url": "http://localhost"}),
