@@ -32,6 +32,9 @@ pub struct Access {
     /// Whether a reader may rebuild a damaged index. It is false for a `readOnly` store.
     #[serde(default)]
     pub is_writable: bool,
+    /// Whether the last scrub or a restore test has met damage, which a new backup could share.
+    #[serde(default)]
+    pub has_known_damage: bool,
     /// What else the cluster knows of the repository.
     #[serde(default)]
     pub expected: Expected,
@@ -90,6 +93,7 @@ impl Access {
             is_control_plane: false,
             is_used: false,
             is_writable: false,
+            has_known_damage: false,
             expected: Expected::default(),
             time: None,
             session_token: None,

@@ -25,30 +25,31 @@ impl Repository {
         output: &mut (impl AsyncWrite + Unpin),
         mut report: impl FnMut(u64),
     ) -> Result<(), Error> {
-        let mut written = 0;
-        let first = self.continue_dump(backup, output, &mut written, &mut report);
+        let file = backup.file.as_deref();
+        let file =
+            file.ok_or_else(|| Error::failed(format!("{} is no dump", backup.short_id())))?;
+        let (source, mut written) = ((backup.id.as_str(), file), 0);
+        let first = self.dump_path(source, output, &mut written, &mut report);
         let Err(error) = first.await else {
             return Ok(());
         };
         self.repair_for_read(error).await?;
-        self.continue_dump(backup, output, &mut written, &mut report)
+        self.dump_path(source, output, &mut written, &mut report)
             .await
     }
 
-    /// Writes what follows the first `written` bytes, and counts it.
-    async fn continue_dump(
+    /// Writes a snapshot's file, or a folder as an archive, after its first `written` bytes, and
+    /// counts them.
+    pub(crate) async fn dump_path(
         &self,
-        backup: &Backup,
+        (snapshot, path): (&str, &str),
         output: &mut (impl AsyncWrite + Unpin),
         written: &mut u64,
         report: &mut impl FnMut(u64),
     ) -> Result<(), Error> {
-        let file = backup.file.as_ref();
-        let file =
-            file.ok_or_else(|| Error::failed(format!("{} is no dump", backup.short_id())))?;
         let mut command = self.command(None)?;
-        command.args(["dump", "--quiet", "--no-lock", "--", &backup.id]);
-        command.arg(format!("/{file}"));
+        command.args(["dump", "--quiet", "--no-lock", "--", snapshot]);
+        command.arg(format!("/{path}"));
         let (mut process, _) = Process::spawn(&mut command, Stdio::null())?;
         let content = process.take_output();
         let mut content = content.ok_or_else(|| Error::failed("restic has no output"))?;

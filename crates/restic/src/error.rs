@@ -131,9 +131,9 @@ impl Error {
         Self::new(ErrorKind::Failed, message)
     }
 
-    /// Whether a displayed error is of the class [`ErrorKind::Damaged`], which no retry mends.
+    /// Whether a text has a displayed error of the class [`ErrorKind::Damaged`].
     pub fn tells_of_damage(text: &str) -> bool {
-        text.starts_with(DAMAGED)
+        text.contains(DAMAGED)
     }
 
     /// Classifies the messages of a process.
@@ -172,7 +172,7 @@ impl fmt::Display for Error {
             ),
             ErrorKind::Damaged => (
                 DAMAGED,
-                "other backups may be intact; move the packs that `restic check --read-data` names out of the store, and back up again",
+                "other backups may be intact; take a new one with `kelson backup create`",
             ),
             ErrorKind::Locked => (
                 "the repository is locked",

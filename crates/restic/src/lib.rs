@@ -9,6 +9,7 @@
 //! lock except to rebuild a damaged index, so they also work on a full or read-only store.
 
 mod access;
+mod altered_packs;
 mod bucket;
 mod dump;
 mod error;

@@ -145,6 +145,18 @@ pub(crate) fn is_bad_pack(warning: &str) -> bool {
     warning.starts_with("pack ")
 }
 
+/// The pack that `check` has downloaded and found not to match its hash.
+pub(crate) fn altered_pack(warning: &str) -> Option<&str> {
+    let rest = warning
+        .strip_prefix("Pack ID does not match, want ")
+        .or_else(|| {
+            let rest = warning.strip_prefix("pack ");
+            rest.filter(|it| it.contains("unexpected pack id"))
+        })?;
+    rest.get(..64)
+        .filter(|it| it.bytes().all(|it| it.is_ascii_hexdigit()))
+}
+
 /// Whether the store has refused to delete a file.
 pub(crate) fn is_failed_deletion(warning: &str) -> bool {
     warning.starts_with("unable to remove ") && warning.ends_with(" from the repository")

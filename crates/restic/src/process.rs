@@ -1,6 +1,6 @@
 //! Supervises one restic process.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
@@ -14,7 +14,7 @@ use tokio::sync::watch;
 use tokio::time::{Instant, interval, timeout};
 
 use crate::error::{Error, ErrorKind};
-use crate::output::{Complaint, Summary, is_absent, is_failed_deletion};
+use crate::output::{Complaint, Summary, altered_pack, is_absent, is_failed_deletion};
 
 /// How long one request may fail. restic itself would retry it for 15 minutes.
 const RETRY_LIMIT: Duration = Duration::from_secs(30);
@@ -78,6 +78,8 @@ pub(crate) struct Process {
     pub(crate) summary: Summary,
     /// What it wrote to standard error, if it succeeded.
     pub(crate) warnings: Vec<String>,
+    /// The packs that it has reported as altered.
+    pub(crate) altered_packs: BTreeSet<String>,
     /// Whether it was stopped for the error of one file.
     pub(crate) has_file_error: bool,
 }
@@ -102,6 +104,7 @@ impl Process {
             output: Vec::new(),
             summary: Summary::default(),
             warnings: Vec::new(),
+            altered_packs: BTreeSet::new(),
             has_file_error: false,
         };
         Ok((process, input))
@@ -148,7 +151,11 @@ impl Process {
                     }
                 },
                 line = stderr.next_segment(), if has_stderr => match line? {
-                    Some(line) => fatal = log.read(String::from_utf8_lossy(&line).trim(), &watch),
+                    Some(line) => {
+                        let line = String::from_utf8_lossy(&line);
+                        self.altered_packs.extend(altered_pack(&line).map(str::to_owned));
+                        fatal = log.read(line.trim(), &watch);
+                    }
                     None => has_stderr = false,
                 },
                 _ = ticks.tick() => {

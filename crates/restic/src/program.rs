@@ -11,6 +11,7 @@ pub(crate) type Version = [u32; 3];
 const OLDEST: Version = [0, 14, 0];
 pub(crate) const SPARSE_SINCE: Version = [0, 15, 0];
 pub(crate) const REPAIR_SINCE: Version = [0, 16, 0];
+pub(crate) const SALVAGE_SINCE: Version = [0, 17, 0];
 pub(crate) const JSON_SINCE: Version = [0, 17, 1];
 pub(crate) const XATTR_FILTER_SINCE: Version = [0, 18, 0];
 

@@ -77,6 +77,17 @@ impl Store {
         }
     }
 
+    /// Moves a file within the repository.
+    pub(crate) async fn rename(&self, from: &str, to: &str) -> Result<(), Error> {
+        if let Some(bucket) = &self.bucket {
+            let [from, to] = [from, to].map(|it| format!("{}/{it}", self.access.folder()));
+            return bucket.rename(&from, &to).await;
+        }
+        let directory = self.access.directory().unwrap_or_default();
+        let [from, to] = [from, to].map(|it| directory.join(it));
+        self.inspect(move || Ok(std::fs::rename(&from, &to)?)).await
+    }
+
     /// Checks that nothing suggests a mistake, given that there is no repository.
     pub(crate) async fn check_is_new(&self) -> Result<(), Error> {
         let Access {

@@ -44,7 +44,11 @@ impl Repository {
                 }
                 result => result?,
             }
-            self.check_trees(&summary.id).await
+            self.check_trees(&summary.id).await?;
+            match self.access.has_known_damage {
+                true => self.read_back(&summary.id).await,
+                false => Ok(()),
+            }
         };
         match checked.await {
             Ok(()) => Ok(summary),

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use kelson_model::backup_status::{BackupList, BackupStatus};
 use kelson_model::backup_store::REPOSITORY_IDS_SINCE;
+use kelson_model::cluster::CLUSTER;
 use kelson_model::id::Index;
 use kelson_model::object::ObjectKey;
 use kelson_restic::{Access, Error, Expected, Summary};
@@ -42,6 +43,23 @@ pub(super) fn expectation(state: &State, owner: &ObjectKey, location: &str) -> (
         owner: format!("{}/{} -n {}", owner.kind, owner.name, owner.namespace),
     };
     (is_used && !is_accepted, expected)
+}
+
+/// Whether the scrub of a repository, or the restore test of a series in it, fails from damage.
+pub(super) fn has_known_damage(state: &State, owner: &ObjectKey) -> bool {
+    let is_damage = |error: &Option<String>| error.as_deref().is_some_and(Error::tells_of_damage);
+    state.backups.iter().any(|(key, record)| {
+        let is_stored_here = |it: &&BackupStatus| match key.kind == CLUSTER {
+            true => key == owner,
+            false => store_key(&key.namespace, &it.store) == *owner,
+        };
+        let failed = record
+            .series
+            .values()
+            .filter(|it| is_damage(&it.test.error));
+        key == owner && is_damage(&record.repository.scrub_error)
+            || failed.filter(is_stored_here).count() > 0
+    })
 }
 
 /// Whether `other` is below the parent of `location`.

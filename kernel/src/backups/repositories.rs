@@ -19,7 +19,7 @@ use kelson_state::State;
 use kelson_state::placement::attribute;
 use tokio::time::timeout;
 
-use super::known::expectation;
+use super::known::{expectation, has_known_damage};
 use crate::handle::kernel::Kernel;
 
 /// How many agents are tried, since some may lack restic, a route or a mount.
@@ -111,6 +111,7 @@ impl Kernel {
             store: store.to_owned(),
             is_used,
             expected,
+            has_known_damage: has_known_damage(&self.state(), &owner),
             time: Some(self.wall()),
             is_writable: !spec.read_only,
             region: spec.region,
@@ -136,6 +137,7 @@ impl Kernel {
         let (is_used, expected) = expectation(&self.state(), cluster, &access.location);
         Ok(Access {
             is_control_plane: true,
+            has_known_damage: has_known_damage(&self.state(), cluster),
             is_used,
             expected,
             password,

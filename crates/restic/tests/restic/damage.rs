@@ -139,6 +139,28 @@ async fn slow_data_readers_rebuild_a_damaged_index_unless_the_store_is_read_only
 }
 
 #[tokio::test]
+#[ignore = "slow: cargo xtask test --suite data"]
+async fn slow_data_a_backup_stores_altered_data_again_once_the_damage_is_known() {
+    let (mut site, content) = (Site::new(), noise(64));
+    site.back_up(&content).await.unwrap();
+    let first = site.only_backup().await;
+    let packs = files(&site.path("store/shop_data/data"));
+    let pack = packs.iter().max_by_key(|it| it.metadata().unwrap().len());
+    let (pack, mut bytes) = (pack.unwrap(), fs::read(pack.unwrap()).unwrap());
+    *bytes.get_mut(100).unwrap() ^= 1;
+    fs::remove_file(pack).unwrap();
+    fs::write(pack, bytes).unwrap();
+    assert_fails(site.restore(&first).await, ErrorKind::Damaged);
+
+    site.access.has_known_damage = true;
+    site.assert_round_trip("shares nothing").await;
+    let error = site.back_up(&content).await.unwrap_err();
+    assert!(error.message.contains("stores again"), "{error}");
+    site.assert_round_trip(&content).await;
+    assert_eq!(site.restore(&first).await.unwrap(), content);
+}
+
+#[tokio::test]
 async fn a_dump_that_is_read_again_after_damage_repeats_no_byte() {
     let mut site = Site::new();
     site.open().await.unwrap().prepare().await.unwrap();

@@ -144,6 +144,43 @@ async fn slow_data_s3_prefixes_near_a_repository_are_not_new() {
 
 #[tokio::test]
 #[ignore = "slow: cargo xtask test --suite data"]
+async fn slow_data_s3_an_altered_pack_is_replaced() {
+    let store = S3Store::start().unwrap();
+    let (mut site, content) = (site_in(&store, "prod"), noise(64));
+    site.back_up(&content).await.unwrap();
+    let request = |path: &str, arguments: &[&str]| {
+        let mut curl = command("curl");
+        curl.args([
+            "-fsS",
+            "--noproxy",
+            "*",
+            "--aws-sigv4",
+            "aws:amz:us-east-1:s3",
+        ])
+        .args(["-H", "x-amz-content-sha256: UNSIGNED-PAYLOAD"])
+        .arg(format!("-u{}:{}", store.access_key, store.secret_key))
+        .arg(format!("{}/{}/{path}", store.endpoint, store.bucket));
+        let output = curl.args(arguments).output().unwrap();
+        assert!(output.status.success(), "{output:?}");
+        output.stdout
+    };
+    let listing = String::from_utf8(request("", &[])).unwrap();
+    let keys = listing.split('<').filter_map(|it| it.strip_prefix("Key>"));
+    let packs = keys.filter(|it| it.starts_with("prod/shop_data/data/"));
+    let packs = packs.map(|it| (it, request(it, &[])));
+    let (key, mut bytes) = packs.max_by_key(|it| it.1.len()).unwrap();
+    *bytes.get_mut(100).unwrap() ^= 1;
+    fs::write(site.path("altered"), bytes).unwrap();
+    request(key, &["-T", site.path("altered").to_str().unwrap()]);
+
+    site.access.has_known_damage = true;
+    let error = site.back_up(&content).await.unwrap_err();
+    assert!(error.message.contains("stores again"), "{error}");
+    site.back_up(&content).await.unwrap();
+}
+
+#[tokio::test]
+#[ignore = "slow: cargo xtask test --suite data"]
 async fn slow_data_s3_host_names_may_have_the_bucket_and_a_dead_address() {
     if !containers::enter() {
         return;
