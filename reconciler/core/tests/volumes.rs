@@ -9,6 +9,7 @@ use kelson_model::framework::{Description, KindDescription};
 use kelson_model::source::Fault;
 use kelson_reconciler_core::manifest::{
     Kinds, ParseCache, check_backups, check_host_access, check_volumes, commit_warnings,
+    object_warnings,
 };
 use kelson_reconciler_core::plan::detached_volumes;
 use serde_json::json;
@@ -196,7 +197,8 @@ fn invalid_backup_settings_are_rejected_and_a_missing_store_is_warned_of() {
             .faults
             .iter()
             .cloned()
-            .chain(commit_warnings(&loaded, &kinds));
+            .chain(commit_warnings(&loaded, &kinds))
+            .chain(loaded.objects.iter().flat_map(|it| object_warnings(it)));
         all.map(|it| it.message).collect::<String>()
     };
     for (fields, message) in [
@@ -211,6 +213,11 @@ fn invalid_backup_settings_are_rejected_and_a_missing_store_is_warned_of() {
         ("schedule: '0 0 30 2 *'", "matches no date"),
         ("schedule: '@every 0s'", "at least 1s"),
         ("dump: {command: a, file: ../b}", "file"),
+        ("exclude: [a, '/*']", "excludes every file"),
+        (
+            "before: {command: psql -U postgres}",
+            "before.command is \"psql -U",
+        ),
         (
             "dump: {command: a, file: b}, exclude: [c]",
             "does not apply to a dump",

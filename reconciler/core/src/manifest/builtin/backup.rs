@@ -195,6 +195,14 @@ pub fn check_backups(loaded: &mut LoadedCommit, kinds: &Kinds, tenancy: &Tenancy
                     "remove one of the two",
                 ));
             }
+            let is_everything = |it: &String| ["*", "**", "**/*"].contains(&it.trim_matches('/'));
+            if let Some(index) = backup.exclude.iter().position(is_everything) {
+                faults.push(invalid(
+                    format!("{at}/exclude/{index}"),
+                    "excludes every file, so each backup would be empty",
+                    "name what to leave out, as in /cache or *.tmp; `!` does not include files again",
+                ));
+            }
             if *by_name.entry(name).or_insert_with(|| backup.clone()) != backup {
                 faults.push(invalid(
                     at,

@@ -134,7 +134,9 @@ fn find_unsplit_commands<'a>(
                     path.is_some_and(|path| path == line.trim_start_matches("./"))
                 })
             };
-            let has_args = fields.get("args").is_some_and(Value::is_array);
+            // The commands of a backup have no default for `args`.
+            let has_args =
+                fields.get("args").is_some_and(Value::is_array) || at.contains("/backup/");
             if let Some(line) = fields.get("command").and_then(Value::as_str)
                 && has_args
                 && line.contains(char::is_whitespace)
