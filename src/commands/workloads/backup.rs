@@ -358,7 +358,9 @@ fn restore_cell(test: &BackupTestStatus) -> Cell {
     let age = last.map_or("never".to_owned(), |it| age(&it.time.to_string(), now()));
     match last.map(|it| it.result) {
         _ if test.running.is_some() => Cell::plain(format!("{age} (testing)")),
-        _ if test.error.is_some() => Cell::new(format!("{age} (test failed)"), Tint::Bad),
+        _ if test.error.is_some() => {
+            Cell::new(format!("test failed (last success: {age})"), Tint::Bad)
+        }
         _ if test.late => Cell::new(format!("{age} (test late)"), Tint::Bad),
         Some(result @ RestoreResult::FilesOnly) => {
             Cell::new(format!("{age} ({})", result.label()), Tint::Warn)

@@ -1,5 +1,6 @@
 //! Orders a task to stop.
 
+use kelson_model::backup_spec::LOADS_SINCE;
 use kelson_model::id::TaskId;
 use kelson_model::task::StopReason;
 
@@ -29,12 +30,15 @@ pub(crate) fn order_stop(
     draft.bump_assignment();
     let is_transferred = || {
         let mut all = state.active_transfers();
-        all.any(|it| {
-            state
-                .tasks_of_slots(&it.slots)
-                .iter()
-                .any(|it| it.id() == id)
-        })
+        // A task that waits for its restore is no longer tied to the volumes.
+        let agent = state.agents.get(&task.agent());
+        state.cluster_version >= LOADS_SINCE && agent.is_some_and(|it| it.drain.is_none())
+            || all.any(|it| {
+                state
+                    .tasks_of_slots(&it.slots)
+                    .iter()
+                    .any(|it| it.id() == id)
+            })
     };
     let why = match reason {
         StopReason::Replaced => "another task replaces it",
