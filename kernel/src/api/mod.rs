@@ -43,3 +43,4 @@ pub use package_port::{
 };
 pub use rollback_warnings::WithWarnings;
 pub use serve::{run_api, serve_api, serve_with_ui};
+pub use watch::{Batch, WatchRow, watch_states};

@@ -32,15 +32,15 @@ const MAX_DELAY: Duration = Duration::from_millis(100);
 
 /// Rows that changed.
 #[derive(Debug, Clone)]
-pub(crate) struct Batch {
+pub struct Batch {
     /// The resume token.
-    pub(crate) index: u64,
+    pub index: u64,
     /// Whether the watcher must clear its cache first.
-    pub(crate) restart: bool,
+    pub restart: bool,
     /// Whether the watcher now knows the state as of `index`.
-    pub(crate) current: bool,
+    pub current: bool,
     /// The rows.
-    pub(crate) rows: Vec<WatchRow>,
+    pub rows: Vec<WatchRow>,
 }
 
 impl Batch {
@@ -80,13 +80,13 @@ impl Batch {
 
 /// An encoded row. Many are queued, and a string needs a tenth of the memory of a JSON tree.
 #[derive(Debug, Clone)]
-pub(crate) struct WatchRow {
+pub struct WatchRow {
     /// `object`, `task`, …
-    pub(crate) kind: &'static str,
+    pub kind: &'static str,
     /// Names it within its kind.
-    pub(crate) key: String,
+    pub key: String,
     /// The row as JSON, or `None` if it was deleted.
-    pub(crate) json: Option<String>,
+    pub json: Option<String>,
 }
 
 /// The kinds of rows.
@@ -199,6 +199,19 @@ pub(crate) async fn open_watch(
     let (sender, receiver) = mpsc::channel(MAX_QUEUED_BATCHES);
     tokio::spawn(run_watch(view, wanted, resume, sender));
     Ok(receiver)
+}
+
+/// Streams a reconciler's rows of these kinds from states that no member holds, such as those of a
+/// simulated cluster. Needs a tokio runtime.
+pub fn watch_states(states: watch::Receiver<State>, kinds: Vec<String>) -> mpsc::Receiver<Batch> {
+    let wanted = WatchFilter {
+        kinds,
+        is_brief: true,
+        ..WatchFilter::default()
+    };
+    let (sender, receiver) = mpsc::channel(MAX_QUEUED_BATCHES);
+    tokio::spawn(run_watch(states, wanted, 0, sender));
+    receiver
 }
 
 async fn run_watch(

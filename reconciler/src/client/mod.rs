@@ -11,4 +11,5 @@ mod request_stream;
 mod watching;
 
 pub use grpc::GrpcKernel;
+pub(crate) use port::system_time;
 pub use port::{Batch, BatchStream, KernelPort, PortError, PortFuture, Row, RowKind};

@@ -1,10 +1,13 @@
 //! The interface to the kernel, and its row and error types.
 
+use std::time::{SystemTime, UNIX_EPOCH};
+
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use futures_util::stream::BoxStream;
 use kelson_model::id::{Digest, Index};
 use kelson_model::request::{Answer, Request};
+use kelson_model::time::WallTime;
 
 /// A request in flight.
 pub type PortFuture<'a, T> = BoxFuture<'a, Result<T, PortError>>;
@@ -130,4 +133,17 @@ pub trait KernelPort: Send + Sync + 'static {
 
     /// Stores a blob, and returns once it is durable.
     fn put_blob(&self, content: Bytes) -> PortFuture<'_, Digest>;
+
+    /// The time to compare with the times in rows. A simulated kernel has its own.
+    fn now(&self) -> WallTime {
+        system_time()
+    }
+}
+
+/// The wall-clock time of this host.
+pub(crate) fn system_time() -> WallTime {
+    let since = SystemTime::now()
+        .duration_since(UNIX_EPOCH)
+        .unwrap_or_default();
+    WallTime(u64::try_from(since.as_millis()).unwrap_or(u64::MAX))
 }

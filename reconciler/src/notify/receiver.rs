@@ -147,7 +147,7 @@ impl Fields {
             None => Secret::new(self.required_file("api-token")?),
             Some(app) => {
                 let key = Secret::new(self.required_file("app-key")?);
-                github_app_jwt(app, &key, crate::sync::event_loop::now())
+                github_app_jwt(app, &key, crate::client::system_time())
                     .map_err(|why| Permanent(why.to_owned()))?
             }
         };

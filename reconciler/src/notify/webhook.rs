@@ -20,7 +20,7 @@ pub(super) async fn post(
     timeout: Duration,
 ) -> Result<(), DeliveryError> {
     let (url, body) = (endpoint.url(event), endpoint.body(text, event)?);
-    let now = (crate::sync::event_loop::now().0 / 1000).to_string();
+    let now = (crate::client::system_time().0 / 1000).to_string();
     let signed = [now.as_bytes(), b".", body.as_bytes()];
     let signature = key.map(|key| format!("sha256={}", key.mac_of(&signed).expose()));
     let mut headers = vec![("x-kelson-timestamp", now.as_str())];

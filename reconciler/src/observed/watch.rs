@@ -7,7 +7,6 @@ use tokio::sync::watch;
 
 use super::mirror::{MIRRORED, Mirror};
 use crate::client::KernelPort;
-use crate::sync::event_loop::now;
 
 /// A subscription to mirror updates. A clone receives the same ones, starting with the newest.
 ///
@@ -79,7 +78,7 @@ async fn run_watch(
     loop {
         tokio::select! {
             batch = rows.next() => match batch {
-                Some(batch) => drop(mirror.apply_batch(batch, now())),
+                Some(batch) => drop(mirror.apply_batch(batch, port.now())),
                 None => {
                     tracing::warn!("the watch on the kernel ended; restarting it");
                     rows = port.watch(&MIRRORED);

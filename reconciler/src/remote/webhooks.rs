@@ -141,7 +141,7 @@ impl WebhookServer {
             Err(error) if error.is::<LengthLimitError>() => return TOO_LARGE,
             Err(_) => return (StatusCode::BAD_REQUEST, "the body cannot be read\n"),
         };
-        let now = crate::sync::event_loop::now().0 / 1000;
+        let now = crate::client::system_time().0 / 1000;
         let secret = self.secret_of(source, now).await;
         // Do the same work without a secret, to keep the timing uniform.
         let none = Secret::new("");

@@ -3,7 +3,6 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use kelson_model::time::WallTime;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
@@ -76,8 +75,13 @@ pub(crate) async fn run_loop(
             (Some(refs), signal)
         }
     };
-    let mut reconciler =
-        Reconciler::new(&config, (Arc::clone(&git), upstream), port, &hooks, signal);
+    let mut reconciler = Reconciler::new(
+        &config,
+        (Arc::clone(&git), upstream),
+        Arc::clone(&port),
+        &hooks,
+        signal,
+    );
     let downloads = reconciler.downloads();
     let mut receiver_failures = hooks.receiver_failures.clone();
     let mut timer = tokio::time::interval(config.interval);
@@ -93,7 +97,7 @@ pub(crate) async fn run_loop(
         // A wake time beyond the next timer tick needs no timer of its own.
         let left = reconciler
             .wake()
-            .map(|wake| Duration::from_millis(wake.0.saturating_sub(now().0)));
+            .map(|wake| Duration::from_millis(wake.0.saturating_sub(port.now().0)));
         let wake = left
             .filter(|left| *left <= config.interval)
             .map(|left| Instant::now() + left);
@@ -164,7 +168,7 @@ pub(crate) async fn run_loop(
         (hooks.on_heartbeat)("applies a revision", PASS_TIMEOUT);
         let result = tokio::select! {
             () = &mut shutdown => return Ok(()),
-            result = reconciler.pass(now()) => result,
+            result = reconciler.pass(port.now()) => result,
         };
         if let Err(failure) = result {
             is_due = true;
@@ -216,12 +220,4 @@ async fn sleep_until(time: Option<Instant>) {
         Some(time) => tokio::time::sleep_until(time).await,
         None => std::future::pending().await,
     }
-}
-
-/// The current wall-clock time.
-pub(crate) fn now() -> WallTime {
-    let since = std::time::SystemTime::now()
-        .duration_since(std::time::UNIX_EPOCH)
-        .unwrap_or_default();
-    WallTime(u64::try_from(since.as_millis()).unwrap_or(u64::MAX))
 }

@@ -18,7 +18,7 @@ use serde_json::json;
 use tokio::sync::{Notify, watch};
 use tokio::task::JoinHandle;
 
-use super::event_loop::{now, run_loop};
+use super::event_loop::run_loop;
 use super::fetcher::{FetchStatus, OnFetch, run_fetches};
 use crate::apply::source_status::StatusUpdate;
 use crate::client::{KernelPort, RowKind};
@@ -236,7 +236,7 @@ pub async fn read_rows(port: &dyn KernelPort, kinds: &[RowKind]) -> Mirror {
     let mut rows = port.watch(kinds);
     while !mirror.is_current() {
         if let Some(batch) = rows.next().await {
-            mirror.apply_batch(batch, now());
+            mirror.apply_batch(batch, port.now());
         } else {
             tracing::warn!(?kinds, "the watch ended; retrying");
             tokio::time::sleep(RETRY_INTERVAL).await;

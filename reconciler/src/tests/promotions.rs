@@ -16,13 +16,13 @@ use tempfile::TempDir;
 use tokio::sync::watch;
 
 use super::stepped_loop::SteppedLoop;
+use crate::client::system_time;
 use crate::client::{Batch, Row, RowKind};
 use crate::observed::mirror::Mirror;
 use crate::remote::{Remote, RemoteDirectories, TRACKING_BRANCH};
 use crate::revision::target_revision::{TargetSelector, Upstream};
 use crate::source::GitSource;
 use crate::source::tests::Repository;
-use crate::sync::event_loop::now;
 use crate::sync::fetcher::FetchStatus;
 
 /// The target selector of prod, with an initially empty mirror.
@@ -128,7 +128,7 @@ const EARLY: WallTime = WallTime(1);
 
 /// After all of them.
 fn late() -> WallTime {
-    WallTime(now().0 + 3_600_000)
+    WallTime(system_time().0 + 3_600_000)
 }
 
 #[tokio::test]

@@ -293,6 +293,8 @@ pub(crate) const SCHEDULER: CrateRule = rule("(a scheduler)", &["kelson-sdk"]);
 pub(crate) const FOR_TESTS: &[(&str, &str)] = &[
     ("kelson-package-manager", "kelson-plugins-bundle"),
     ("kelson-plugin-host", "kelson-state"),
+    ("kelson-reconciler-server", "kelson-sim-components"),
+    ("kelson-reconciler-server", "kelson-simulator"),
     ("kelson-simulator", "kelson-plugins-bundle"),
     ("kelson-simulator", "kelson-reconciler-core"),
     ("kelson-simulator", "kelson-sim-components"),
