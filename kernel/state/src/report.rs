@@ -557,6 +557,7 @@ pub fn task_row(state: &State, task: TaskRef<'_>) -> TaskRow {
         name: task.name(),
         workload: task.object().clone(),
         generation: task.generation(),
+        run: task.run(),
         agent: task.agent().to_string(),
         agent_name: agent.map(|agent| agent.description.name.clone()),
         state: shown_state(task),

@@ -319,6 +319,9 @@ pub struct TaskRow {
     /// The generation that it runs.
     #[serde(default)]
     pub generation: u64,
+    /// The number of its run, for a task of a Job or CronJob.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub run: Option<u64>,
     /// `agt_1`.
     #[serde(default)]
     pub agent: String,

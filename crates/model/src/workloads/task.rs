@@ -6,6 +6,10 @@ use serde::{Deserialize, Serialize};
 use crate::restart::Restarts;
 use crate::time::WallTime;
 
+/// The variable in which a scheduler gives a task the number of its run. The cluster retains the
+/// tasks and logs of recent runs.
+pub const RUN_VARIABLE: &str = "KELSON_RUN";
+
 /// A task's lifecycle state. Terminal states are final.
 #[derive(
     Debug,

@@ -1,18 +1,18 @@
-//! Moves tasks to a terminal state, and retains a bounded number of terminated tasks.
+//! Moves tasks to a terminal state.
 
 use std::sync::Arc;
 
 use kelson_model::drift::{DriftItem, DriftState, Plane};
-use kelson_model::id::{TaskId, WorkloadId};
+use kelson_model::id::TaskId;
 use kelson_model::task::{Exit, TaskState};
-use kelson_scheduler_api::RETAINED_TERMINATED_PER_SLOT;
 
 use super::failures::{evidence, failure_of};
+use super::task_retention::{REFERENCES_SINCE, trim_slot};
 use super::volumes::orphan_volumes;
 use crate::context::Context;
-use crate::record::{EventClass, RETAINED_FORGOTTEN, RETAINED_REFUSED_PER_SLOT};
+use crate::record::EventClass;
 use crate::state::State;
-use crate::tasks::{Draft, TaskRef};
+use crate::tasks::Draft;
 
 /// Terminates a task and releases its resources. If it was the last task of a removed workload,
 /// deletes the workload.
@@ -28,7 +28,7 @@ pub(crate) fn terminate_task(
     draft.bump_assignment();
     let name = draft.as_ref().name();
     let message = format!("{name} {}: {}", describe_state(end), exit.reason);
-    draft.set_exit(exit);
+    draft.set_exit(exit, state.cluster_version >= REFERENCES_SINCE);
     let task = draft.as_ref();
     state.release_resources(task);
     state.release_address(task.id());
@@ -72,7 +72,7 @@ pub(crate) fn terminate_task(
             None => state.drop_tasks_of(workload),
         }
     } else {
-        drop_old_tasks_of_slot(state, workload, slot);
+        trim_slot(state, workload, slot);
     }
 }
 
@@ -102,47 +102,5 @@ fn describe_state(state: TaskState) -> &'static str {
         TaskState::Staging | TaskState::Starting | TaskState::Running | TaskState::Stopping => {
             "goes on"
         }
-    }
-}
-
-/// Records that a scheduler has forgotten a terminated task.
-pub(crate) fn forget(state: &mut State, mut task: Draft) {
-    let workload = task.as_ref().workload();
-    task.set_forgotten();
-    state.put_task(task);
-    let forgotten = state.forgotten_tasks_of(workload);
-    let (refused, runs) = partition_refused(forgotten);
-    drop_surplus(state, runs, RETAINED_FORGOTTEN);
-    drop_surplus(state, refused, RETAINED_FORGOTTEN);
-}
-
-/// The tasks that were refused, and the others.
-fn partition_refused<'a>(tasks: impl Iterator<Item = TaskRef<'a>>) -> (Vec<TaskId>, Vec<TaskId>) {
-    let (mut refused, mut runs) = (Vec::new(), Vec::new());
-    for task in tasks {
-        let list = if task.is_refused() {
-            &mut refused
-        } else {
-            &mut runs
-        };
-        list.push(task.id());
-    }
-    (refused, runs)
-}
-
-/// Retains the newest terminated tasks of a slot, forgotten or not. Refused attempts have their own
-/// limit and evict none of them.
-fn drop_old_tasks_of_slot(state: &mut State, workload: WorkloadId, slot: u32) {
-    let ended = state.ended_tasks_of_slot(workload, slot);
-    let (refused, runs) = partition_refused(ended);
-    drop_surplus(state, runs, RETAINED_TERMINATED_PER_SLOT);
-    drop_surplus(state, refused, RETAINED_REFUSED_PER_SLOT);
-}
-
-fn drop_surplus(state: &mut State, mut tasks: Vec<TaskId>, kept: usize) {
-    let surplus = tasks.len().saturating_sub(kept);
-    tasks.sort_unstable();
-    for id in tasks.into_iter().take(surplus) {
-        state.drop_task(id);
     }
 }

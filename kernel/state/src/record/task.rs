@@ -88,7 +88,8 @@ pub struct Task {
     pub isolation: String,
     /// Its agent's status message.
     pub message: String,
-    /// Variables set by its launch in addition to the template's, retained until it terminates.
+    /// Variables set by its launch in addition to the template's. Once it has terminated, only
+    /// its run number remains.
     #[serde(default)]
     pub environment: BTreeMap<String, String>,
     /// Its restarts in place.

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use kelson_model::id::{AgentId, Index, TaskId};
 use kelson_model::restart::Restarts;
-use kelson_model::task::{CheckState, Exit, TaskState};
+use kelson_model::task::{CheckState, Exit, RUN_VARIABLE, TaskState};
 use kelson_model::time::{ClusterTime, WallTime};
 
 use super::packed::{Cold, Packed, flag};
@@ -117,11 +117,12 @@ impl Draft {
         self.packed.change_cold(|cold| cold.stop = Some(stop));
     }
 
-    /// Sets its exit, and drops its environment, which is no longer needed.
-    pub(crate) fn set_exit(&mut self, exit: Exit) {
+    /// Sets its exit, and drops its environment, which is no longer needed except for its run.
+    pub(crate) fn set_exit(&mut self, exit: Exit, keeps_run: bool) {
         self.packed.change_cold(|cold| {
             cold.exit = Some(exit);
-            cold.environment.clear();
+            cold.environment
+                .retain(|name, _| keeps_run && name == RUN_VARIABLE);
         });
     }
 

@@ -8,7 +8,9 @@ use kelson_model::id::{AgentId, Index, TaskId, WorkloadId};
 use kelson_model::object::ObjectKey;
 use kelson_model::resources::Resources;
 use kelson_model::restart::Restarts;
-use kelson_model::task::{CheckState, Exit, ExitCause, TaskState, is_manually_stopped};
+use kelson_model::task::{
+    CheckState, Exit, ExitCause, RUN_VARIABLE, TaskState, is_manually_stopped,
+};
 use kelson_model::time::{ClusterTime, WallTime};
 use kelson_scheduler_api::SeatId;
 
@@ -250,6 +252,11 @@ impl<'a> TaskRef<'a> {
     /// One of those variables.
     pub(crate) fn variable(self, name: &str) -> Option<&'a String> {
         self.packed.cold.as_ref()?.environment.get(name)
+    }
+
+    /// The number of the run that it belongs to, if its scheduler has runs.
+    pub fn run(self) -> Option<u64> {
+        self.variable(RUN_VARIABLE)?.parse().ok()
     }
 
     /// The entry that changed it last.

@@ -386,7 +386,8 @@ fn ten_forgotten_tasks_of_a_workload_are_kept_for_people() {
     let mut ended = Vec::new();
     for slot in 0..12 {
         let task = world.launch(&service("web"), slot, agent);
-        world.say(task, TaskState::Failed);
+        world.kill(task, StopReason::ScaledDown);
+        world.say(task, TaskState::Killed);
         ended.push(task);
     }
     let ops = ended
@@ -411,8 +412,11 @@ fn a_slot_keeps_its_last_four_ended_tasks_though_nobody_forgets_any() {
         world.say(task, TaskState::Failed);
         ended.push(task);
     }
+    let visible = world.state.tasks.iter().filter(|it| !it.is_forgotten());
+    let visible: Vec<TaskId> = visible.map(|it| it.id()).collect();
+    assert_eq!(visible, [&[other], &ended[46..]].concat());
     let kept: Vec<TaskId> = world.state.tasks.ids().collect();
-    assert_eq!(kept, [&[other], &ended[46..]].concat());
+    assert_eq!(kept, [&[other], &ended[30..]].concat(), "and its failures");
     assert_eq!(
         world.task(ended[49]).attempts,
         50,

@@ -2,6 +2,7 @@
 
 mod record_statuses;
 mod restart_workload;
+mod retention;
 pub(crate) mod scale;
 mod security;
 mod stop_task;
