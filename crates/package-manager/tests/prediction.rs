@@ -14,6 +14,7 @@ fn db() -> ObjectKey {
 
 fn note(plan: Plan, preview: Option<Preview>) -> Option<String> {
     let report = PlanReport {
+        source: "dev".to_owned(),
         api_version: String::new(),
         kind: String::new(),
         revision: None,

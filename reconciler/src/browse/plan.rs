@@ -47,6 +47,7 @@ pub fn revision_plan(
     });
     let kept = kept.collect();
     RevisionPlan {
+        source: report.source,
         commit,
         applied,
         summary: report.summary,
@@ -59,6 +60,7 @@ pub fn revision_plan(
         preview: report.preview,
         task_agents: BTreeMap::new(),
         agent_names: BTreeMap::new(),
+        environments: Vec::new(),
     }
 }
 

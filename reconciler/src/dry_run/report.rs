@@ -32,6 +32,8 @@ pub struct PlanReport {
     pub api_version: String,
     /// Always `Plan`.
     pub kind: String,
+    /// The planned source.
+    pub source: String,
     /// The planned commit; `None` for a working tree.
     pub revision: Option<Revision>,
     /// Whether anything would change or is blocked.
@@ -173,6 +175,7 @@ impl Planner<'_> {
         Ok(PlanReport {
             api_version: API_VERSION.to_owned(),
             kind: "Plan".to_owned(),
+            source: record.name,
             revision: desired.revision.clone(),
             changes: plan.has_changes() || plan.is_blocked,
             summary: summary(&plan),

@@ -426,6 +426,7 @@ mod tests {
         let report = PlanReport {
             api_version: API_VERSION.to_owned(),
             kind: "Plan".to_owned(),
+            source: "dev".to_owned(),
             revision: None,
             changes: false,
             summary: "as it is".to_owned(),

@@ -146,6 +146,8 @@ pub struct TextChange {
 #[derive(Debug, Clone, Serialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct RevisionPlan {
+    /// The planned source.
+    pub source: String,
     /// The planned commit.
     pub commit: Commit,
     /// The source's applied revision when the plan was made.
@@ -170,6 +172,8 @@ pub struct RevisionPlan {
     pub task_agents: BTreeMap<String, String>,
     /// The names of the agents on which tasks would start or stop, by ID.
     pub agent_names: BTreeMap<String, String>,
+    /// The plans of the other environments and sources that the commit would change.
+    pub environments: Vec<RevisionPlan>,
 }
 
 /// What a plan does to one object.
