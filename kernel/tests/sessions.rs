@@ -128,6 +128,7 @@ pub(crate) async fn launch(kernel: &Kernel, spec: Value, agent: AgentId, count: 
         hands: None,
         consent: None,
         transfers: 0,
+        unfinished: None,
     };
     done(kernel, Command::Accept(accept)).await;
     let workload = kernel.state().last_workload;

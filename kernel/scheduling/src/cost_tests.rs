@@ -134,6 +134,7 @@ fn cluster(workloads: u32) -> State {
         hands: None,
         consent: None,
         transfers: 0,
+        unfinished: None,
     };
     put(&mut state, Command::Stage(stage));
     put(&mut state, Command::Accept(accept));
@@ -207,6 +208,7 @@ fn cost(workloads: u32, tasks: u32) -> u64 {
                 hands: None,
                 consent: None,
                 transfers: 0,
+                unfinished: None,
             };
             put(&mut state, Command::Accept(accept));
         }

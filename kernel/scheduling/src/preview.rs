@@ -373,6 +373,7 @@ impl Fork {
             hands: None,
             consent: None,
             transfers: 0,
+            unfinished: None,
         };
         // Applying a plan uploads its files first.
         let objects = staged.objects.iter();

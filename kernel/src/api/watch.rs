@@ -527,6 +527,7 @@ fn row(state: &State, key: &RowKey, namespace: Option<&Namespace>, is_brief: boo
                 };
                 source.held_deletion.take_if(|_| !is_brief);
                 source.selection.take_if(|_| !is_brief);
+                source.unfinished.take_if(|_| !is_brief);
                 to_json(&source)
             });
             (name.to_string(), source)

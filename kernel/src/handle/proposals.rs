@@ -205,10 +205,17 @@ impl Kernel {
         } else {
             scoped_client_id(who, submission.client)
         };
+        let mut command = submission.request.into();
+        if let Command::Accept(accept) = &mut command {
+            // The reconciler does not know the cluster version, and can plan without the list.
+            accept
+                .unfinished
+                .take_if(|_| self.state().cluster_version < 5);
+        }
         let entry = Entry {
             client: Some((client, submission.sequence)),
             since: Some(submission.since),
-            ..entry(principal, submission.request.into())
+            ..entry(principal, command)
         };
         match self.authorize_and_execute(who, entry, on_denial).await {
             // A retry cannot succeed, so return a final refusal.

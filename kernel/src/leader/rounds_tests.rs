@@ -257,6 +257,7 @@ impl World {
             hands: None,
             consent: None,
             transfers: 0,
+            unfinished: None,
             going: 0,
         }));
         assert!(matches!(accepted, Reply::Done { .. }), "{accepted:?}");

@@ -229,6 +229,7 @@ pub(crate) async fn accept_in_parts(kernel: &Kernel, objects: Vec<DesiredObject>
         hands: None,
         consent: None,
         transfers: 0,
+        unfinished: None,
         objects: count,
     }));
     for (sequence, request) in (1..).zip(requests) {

@@ -307,6 +307,7 @@ impl Cluster {
             hands: None,
             consent: None,
             transfers: 0,
+            unfinished: None,
         };
         self.request(Request::Accept(accept)).map(drop)
     }

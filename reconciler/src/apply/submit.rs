@@ -41,6 +41,8 @@ pub(crate) struct RevisionSwitch<'a> {
     pub(crate) consent: Option<Digest>,
     /// How many of the pruned objects are transferred to other sources.
     pub(crate) transfers: usize,
+    /// The revisions that later waves wait for after the switch; `None` leaves them unchanged.
+    pub(crate) unfinished: Option<Vec<Revision>>,
     /// The revision's author, if the switch applies their commit.
     pub(crate) author: Option<String>,
     /// Whether a newer revision cancels it.
@@ -191,6 +193,7 @@ impl Submitter {
             hands: (self.switch_conflicts < MAX_SWITCH_CONFLICTS).then_some(switch.manual_changes),
             consent: switch.consent,
             transfers: count(switch.transfers),
+            unfinished: switch.unfinished,
         });
         let done = self.change_by(switch.author.as_deref(), accept).await;
         if matches!(done, Err(PassError::Conflict(..))) {

@@ -211,6 +211,7 @@ fn revert_switch<'a>(
         released: Vec::new(),
         consent: None,
         transfers: 0,
+        unfinished: None,
         author: None,
         is_cancellable: false,
     }

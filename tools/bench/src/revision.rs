@@ -33,6 +33,7 @@ pub(crate) fn revision(number: u64, objects: &[DesiredObject]) -> Result<(Vec<St
         hands: None,
         consent: None,
         transfers: 0,
+        unfinished: None,
     };
     Ok((stages, accept))
 }

@@ -229,6 +229,9 @@ pub struct Accept {
     /// rejected if they now declare fewer.
     #[serde(default, skip_serializing_if = "is_zero")]
     pub transfers: u32,
+    /// What [`crate::source::SourceRecord::unfinished`] is afterwards. Absent: unchanged.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub unfinished: Option<Vec<Revision>>,
 }
 
 /// The reconciler's view of its source.

@@ -272,6 +272,10 @@ pub struct SourceRecord {
     /// or its deletions were confirmed. Only the reconciler's watch includes it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub selection: Option<Digest>,
+    /// While changes wait for their wave: the revisions whose objects they wait for. Absent until a
+    /// revision is accepted at cluster version 5. Only the reconciler's watch includes it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub unfinished: Option<Vec<Revision>>,
 }
 
 /// The prune guard's last hold. It outlives the reports that omit it, such as those of an invalid

@@ -73,7 +73,7 @@ commands! {
     7 InstallFramework "installFramework" FIRST;
     8 FailFramework "failFramework" FIRST;
     9 Stage "stage" &[0, 2];
-    10 Accept "accept" &[0, 2];
+    10 Accept "accept" &[0, 2, 5];
     11 ReportSource "reportSource" FIRST;
     12 RecordDrift "recordDrift" FIRST;
     13 SetField "setField" FIRST;

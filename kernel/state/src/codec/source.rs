@@ -21,7 +21,7 @@ use crate::command::{AlertTransition, RecordAlerts, RecordNotified};
 form!(Stage { source as Name, revision, part, objects, prune });
 form!(Accept {
     source as Name, revision, previous, parts, prune, objects, going, released, hands,
-    consent since 2, transfers since 2,
+    consent since 2, transfers since 2, unfinished since 5,
 });
 form!(SourceReport {
     source as Name, branch as Name, observed, sync, held, holds, errors, prune_window, kept,
@@ -70,7 +70,7 @@ form!(SourceRecord {
     name as Name, branch as Name, observed, applied, sync, held, holds, errors,
     confirmed as Omitted, released, pruned, prune_window, kept, waiting_more, observed_by as Name,
     applied_by as Name, overrides since 2, fate since 2, asked since 2, consent since 2,
-    held_deletion since 4, selection since 4,
+    held_deletion since 4, selection since 4, unfinished since 5,
 });
 form!(HeldDeletion { hold, applied });
 form!(RevisionHealth {

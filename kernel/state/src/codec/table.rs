@@ -94,7 +94,7 @@ tables! {
     /// The key-value state of seats.
     8 Pairs "pairs of seats" FIRST;
     /// Sources.
-    9 Sources "sources" &[0, 2, 4];
+    9 Sources "sources" &[0, 2, 4, 5];
     /// Staged revisions, without their contents.
     10 Staged "staged revisions" FIRST;
     /// Staged objects.

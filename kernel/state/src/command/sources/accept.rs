@@ -228,7 +228,10 @@ pub(crate) fn apply(
         }),
         false => source.selection.clone(),
     };
+    let unfinished = command.unfinished.as_ref();
+    let unfinished = unfinished.filter(|_| state.cluster_version >= 5);
     state.put_source(SourceRecord {
+        unfinished: unfinished.or(source.unfinished.as_ref()).cloned(),
         selection,
         overrides,
         fate: source.fate.filter(|_| is_same),

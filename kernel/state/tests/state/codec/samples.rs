@@ -297,6 +297,7 @@ pub(crate) fn commands() -> Vec<Command> {
             hands: Some(digest()),
             consent: Some(digest()),
             transfers: 2,
+            unfinished: None,
         }),
         Command::ReportSource(SourceReport {
             source: "dev".to_owned(),

@@ -24,6 +24,7 @@ fn accept(world: &World, number: u32, parts: u32, objects: u32) -> Accept {
         hands: None,
         consent: None,
         transfers: 0,
+        unfinished: None,
     }
 }
 

@@ -76,6 +76,7 @@ fn flip(world: &World, number: u32, released: Vec<Digest>) -> Command {
         hands: None,
         consent: None,
         transfers: 0,
+        unfinished: None,
     })
 }
 

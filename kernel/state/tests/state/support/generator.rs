@@ -110,6 +110,7 @@ pub(crate) fn run(steps: &[Step]) -> Vec<Applied> {
             hands: None,
             consent: None,
             transfers: 0,
+            unfinished: None,
         }),
         Command::InstallFramework(Box::new(framework_of(2))),
     ];

@@ -489,6 +489,7 @@ impl World {
             hands: None,
             consent: None,
             transfers: 0,
+            unfinished: None,
         })
     }
 

@@ -161,6 +161,7 @@ impl Draw<'_> {
             hands: None,
             consent: None,
             transfers: 0,
+            unfinished: None,
         }
     }
 
