@@ -107,6 +107,7 @@ pub(crate) async fn launch(kernel: &Kernel, spec: Value, agent: AgentId, count: 
             column: None,
         },
         written: None,
+        commits: Vec::new(),
     };
     let stage = Stage {
         source: "dev".to_owned(),

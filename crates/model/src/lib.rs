@@ -36,6 +36,7 @@ pub use security::{
 pub use values::{id, quantity, resources, spec, text, time};
 pub use workloads::{
     autoscale, backup_schedule, backup_spec, backup_status, backup_store, backup_test, capability,
-    certification, framework, image_pins, interpolation, lifecycle, limits, object, restart, task,
-    template, template_fields, template_reader, volume, volume_transfer, workload_record,
+    certification, framework, image_pins, interpolation, lifecycle, limits, object, release,
+    restart, task, template, template_fields, template_reader, volume, volume_transfer,
+    workload_record,
 };

@@ -113,6 +113,7 @@ fn cluster(workloads: u32) -> State {
             column: None,
         },
         written: None,
+        commits: Vec::new(),
     });
     let revision = format!("{:040x}", 1).parse().unwrap();
     let stage = Stage {

@@ -155,7 +155,7 @@ pub fn explain_from_snapshot(
         lines.push(line(
             "RolledBack",
             format!(
-                "generation {} is not retried until it changes in git: {}; generation {good} is running",
+                "generation {} is not retried until git has a new release: {}; generation {good} is running",
                 quarantine.generation, quarantine.reason
             ),
         ));

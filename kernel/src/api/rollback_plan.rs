@@ -203,9 +203,14 @@ fn reverse(
                 .history
                 .iter()
                 .rev()
-                .find(|it| it.number < first.generation && it.is_version());
+                .find(|it| it.number < first.generation && it.is_from_git());
             let fields = match previous.filter(|_| first.operation == Operation::Changed) {
-                Some(previous) => restored_fields(live, previous),
+                Some(previous) => {
+                    let spec = live
+                        .lifecycle
+                        .preserve_ignored(&previous.spec, live.accepted_spec());
+                    restored_fields(&live.spec, &spec)
+                }
                 None => {
                     let paths: BTreeSet<&String> =
                         changes.iter().flat_map(|it| &it.fields).collect();

@@ -14,6 +14,7 @@ use bytes::Bytes;
 use kelson_model::access::Role;
 use kelson_model::code::Code;
 use kelson_model::principal::Principal;
+use kelson_model::release::RELEASES_SINCE;
 use kelson_model::request::{Refusal, Submission};
 use kelson_model::time::{ClusterTime, WallTime};
 use kelson_state::authz::{AccessScope, CallerCredential, Requester};
@@ -211,6 +212,13 @@ impl Kernel {
             accept
                 .unfinished
                 .take_if(|_| self.state().cluster_version < 5);
+        }
+        if self.state().cluster_version < RELEASES_SINCE {
+            match &mut command {
+                Command::Stage(stage) => stage.objects.iter_mut().for_each(|it| it.commits.clear()),
+                Command::UndoRollout(undo) => (undo.release, undo.anyway) = (0, false),
+                _ => {}
+            }
         }
         let entry = Entry {
             client: Some((client, submission.sequence)),

@@ -238,6 +238,7 @@ impl World {
                 column: None,
             },
             written: None,
+            commits: Vec::new(),
         };
         self.apply(Command::Stage(Stage {
             source: "dev".to_owned(),

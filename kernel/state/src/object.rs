@@ -2,7 +2,8 @@
 //! status.
 
 pub(crate) mod policy_history;
-mod revisions;
+mod releases;
+mod rollback;
 mod scale;
 
 use std::collections::BTreeMap;
@@ -18,11 +19,11 @@ use kelson_model::template::TaskTemplate;
 use kelson_model::template_reader::TemplateReader;
 use kelson_model::time::{ClusterTime, WallTime};
 use kelson_model::workload_record::GenerationInfo;
-use kelson_scheduler_api::{RETAINED_GENERATIONS, WorkloadRow};
+use kelson_scheduler_api::WorkloadRow;
 use serde::Deserialize;
 use serde_json::{Map, Value};
 
-pub use self::revisions::Rollback;
+pub use self::rollback::Rollback;
 pub use self::scale::ScaleState;
 
 /// One object.
@@ -76,7 +77,7 @@ pub struct Object {
     /// the scheduler.
     #[serde(default)]
     pub row_changed: Index,
-    /// A user's rollback, which lasts until git changes the specification.
+    /// A rollback, which lasts until git has a new release.
     #[serde(skip)]
     pub rollback: Option<Arc<Rollback>>,
     /// Present while the autoscaler sets its count.
@@ -102,6 +103,12 @@ pub struct Generation {
     /// Its origin and outcome; recorded for workloads from cluster version 4 on.
     #[serde(skip)]
     pub info: Option<GenerationInfo>,
+    /// 0 below cluster version 5; see [`Generation::release`].
+    #[serde(skip)]
+    pub(crate) release: u64,
+    /// Whether its scheduler has quarantined it in favour of another release.
+    #[serde(skip)]
+    pub(crate) has_failed: bool,
 }
 
 impl Generation {
@@ -374,8 +381,7 @@ impl Object {
     }
 
     fn restarts(&self) -> u64 {
-        let restart = self.history.last().and_then(|it| it.restart.as_ref());
-        restart.map_or(0, |it| it.count)
+        self.history.last().map_or(0, |it| it.restarts())
     }
 
     fn bind_restarted(&mut self, reader: TemplateReader<'_>, restarts: u64) {
@@ -399,7 +405,7 @@ impl Object {
         }
         let template_ids = identified.iter().map(|it| it.content_id()).collect();
         let number = self.generation;
-        let info = self.generation_of(number).and_then(|it| it.info.clone());
+        let known = self.generation_of(number).cloned();
         self.history
             .retain(|generation| generation.number != number);
         self.history.push_back(Arc::new(Generation {
@@ -408,17 +414,12 @@ impl Object {
             templates,
             template_ids,
             restart,
-            info,
+            info: known.as_ref().and_then(|it| it.info.clone()),
+            release: known.as_ref().map_or(0, |it| it.release),
+            has_failed: known.is_some_and(|it| it.has_failed),
         }));
-        let good = self.good_generation;
-        let mut pinned = policy_history::pinned_generations(self);
-        pinned.extend(self.retained_versions());
-        let mut surplus = self.history.len().saturating_sub(RETAINED_GENERATIONS);
-        self.history.retain(|generation| {
-            let is_old = surplus > 0;
-            surplus = surplus.saturating_sub(1);
-            !is_old || generation.number == good || pinned.contains(&generation.number)
-        });
+        self.assign_releases(reader);
+        self.prune_history(reader.version);
     }
 }
 
@@ -454,6 +455,7 @@ pub(crate) mod tests {
     #![expect(clippy::unwrap_used, reason = "tests")]
     use super::*;
     use kelson_model::object::Namespace;
+    use kelson_scheduler_api::RETAINED_GENERATIONS;
     use serde_json::json;
 
     /// A Service as it was accepted from git.

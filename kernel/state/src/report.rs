@@ -345,6 +345,16 @@ pub fn object_status(state: &State, object: &Object) -> ObjectStatus {
             Some(object.status.rollout),
         )
     };
+    // Its scheduler sees no failure, because the kernel has taken over the rollback.
+    let rollback = object.rollback.as_ref().map(|it| &it.status);
+    let (health, reason, rollout) = match rollback {
+        Some(it) if it.is_automatic() && !object.is_removed => (
+            Health::Degraded,
+            reason.filter(|_| health == Health::Degraded),
+            Some(RolloutState::RolledBack),
+        ),
+        Some(_) | None => (health, reason, rollout),
+    };
     // They matter most when a rollout has failed, so no other reason hides them.
     let notes = [
         explain_rollback(object),
@@ -379,7 +389,8 @@ pub fn object_status(state: &State, object: &Object) -> ObjectStatus {
         standing: kernel_condition(state, object),
         total_restarts: state.total_restarts(object),
         autoscale: autoscale::status(state, object),
-        rollback: object.rollback.as_ref().map(|it| it.status.clone()),
+        release: object.release_ref(),
+        rollback: rollback.cloned(),
     }
 }
 

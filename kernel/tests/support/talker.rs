@@ -192,6 +192,7 @@ fn desired(key: ObjectKey, spec: Value) -> DesiredObject {
         spec: spec.into(),
         origin,
         written: None,
+        commits: Vec::new(),
     }
 }
 

@@ -98,6 +98,7 @@ pub fn object(kind: &str, namespace: &str, name: &str, spec: Value) -> Result<De
             column: None,
         },
         written: None,
+        commits: Vec::new(),
     })
 }
 

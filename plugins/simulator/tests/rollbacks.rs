@@ -35,6 +35,8 @@ pub(crate) fn roll_back(world: &mut World, name: &str, to: UndoTarget) {
         generation: plan.generation,
         to: plan.target.generation,
         reason: String::new(),
+        release: 0,
+        anyway: false,
     };
     world.cluster.request(Request::UndoRollout(undo)).unwrap();
     world.go();

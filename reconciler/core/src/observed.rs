@@ -125,6 +125,7 @@ impl ObservedObject {
                 column: None,
             }),
             written: self.written.clone(),
+            commits: Vec::new(),
         }
     }
 }

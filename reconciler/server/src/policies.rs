@@ -33,6 +33,7 @@ pub fn policy_denials(state: &State, key: &ObjectKey, spec: &Spec) -> Vec<(Objec
             column: None,
         },
         written: None,
+        commits: Vec::new(),
     };
     denials(policies.map(|(key, it)| (key, &it.spec)), &edited)
 }

@@ -68,6 +68,7 @@ mod tests {
                 column: None,
             },
             written: None,
+            commits: Vec::new(),
         }
     }
 

@@ -392,6 +392,7 @@ impl Add {
                 column: None,
             },
             written: None,
+            commits: Vec::new(),
         })
     }
 }

@@ -108,6 +108,8 @@ async fn roll_back(
             generation: plan.generation,
             to: plan.target.generation,
             reason: reason.to_owned(),
+            release: 0,
+            anyway: false,
         };
         generation = client
             .submit_edit(Request::UndoRollout(undo), anyway)

@@ -55,5 +55,6 @@ pub fn object(kind: &str, namespace: Namespace, name: &str, spec: Value) -> Desi
             column: None,
         },
         written: None,
+        commits: Vec::new(),
     }
 }

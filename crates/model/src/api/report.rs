@@ -227,7 +227,10 @@ pub struct ObjectStatus {
     /// The restarts of all its tasks since it was created, in place or as replacements.
     #[serde(default)]
     pub total_restarts: u64,
-    /// Present while a user's rollback keeps it from the specification in git.
+    /// The release that its new tasks run; for other objects, their last change.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub release: Option<crate::release::ReleaseRef>,
+    /// Present while a rollback keeps it from the release in git.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub rollback: Option<crate::rollback::RollbackStatus>,
     /// Present if the autoscaler sets its count.

@@ -131,7 +131,7 @@ pub struct ObjectRow<S = Spec> {
     /// The digest of the specification as written in git, if known.
     #[serde(default)]
     pub written: Option<Digest>,
-    /// During a user's rollback: the specification in git, which is not active.
+    /// During a rollback: the specification in git, which is not active.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub rejected_spec: Option<Spec>,
     /// Whether volumes remain under its `movedFrom` name, which means that it was not renamed.

@@ -103,9 +103,27 @@ pub struct Change {
     /// they are too many or too long, their parents are listed instead.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub fields: Vec<String>,
+    /// A workload's release afterwards. It equals `generation` if this change began it.
+    #[serde(default, skip_serializing_if = "crate::source::is_zero")]
+    pub release: u64,
+    /// The newest commit of the revision that made this change, if known.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub commit: Option<crate::release::CommitRef>,
 }
 
 impl Change {
+    /// A change without fields, release or commit.
+    pub fn new(object: ObjectKey, operation: Operation, generation: u64) -> Self {
+        Self {
+            object,
+            operation,
+            generation,
+            fields: Vec::new(),
+            release: 0,
+            commit: None,
+        }
+    }
+
     /// Maximum number of fields per change.
     pub const MAX_FIELDS: usize = 10;
     /// Maximum length of a field's pointer, in bytes.

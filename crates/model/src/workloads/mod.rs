@@ -14,6 +14,7 @@ pub mod interpolation;
 pub mod lifecycle;
 pub mod limits;
 pub mod object;
+pub mod release;
 pub mod restart;
 mod run;
 mod run_options;

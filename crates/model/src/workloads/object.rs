@@ -197,6 +197,10 @@ pub struct DesiredObject {
     /// referenced files; absent if unknown.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub written: Option<Digest>,
+    /// The commits that changed it since it was last accepted, newest first. If any of them
+    /// changed its release, only those. The reconciler sets them when it stages the object.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub commits: Vec<crate::release::CommitRef>,
 }
 
 impl DesiredObject {
@@ -312,6 +316,7 @@ mod tests {
                 column: None,
             },
             written: None,
+            commits: Vec::new(),
         };
         for written in [None, Some(Digest::of(b"web"))] {
             object.written = written;

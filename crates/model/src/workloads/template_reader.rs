@@ -151,7 +151,7 @@ impl<'a> TemplateReader<'a> {
         templates.into_iter().map(|it| it.map(constrain)).collect()
     }
 
-    fn read_one(&self, spec: &Value, place: &str) -> Result<TaskTemplate, String> {
+    pub(crate) fn read_one(&self, spec: &Value, place: &str) -> Result<TaskTemplate, String> {
         let Some(written) = find(spec, place) else {
             return TaskTemplate::from_spec(spec, place);
         };
@@ -211,7 +211,7 @@ impl<'a> TemplateReader<'a> {
     }
 
     /// Whether the kind declares the name itself, or does not include the template's schema.
-    fn is_shadowed(&self, field: &Field, place: &str) -> bool {
+    pub(crate) fn is_shadowed(&self, field: &Field, place: &str) -> bool {
         let Some(kind) = self.kind.filter(|_| field.is_top_level()) else {
             return false;
         };

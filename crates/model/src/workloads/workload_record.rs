@@ -5,6 +5,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::id::{AgentId, Index, Revision, TaskId};
 use crate::principal::Principal;
+use crate::release::{CommitRef, ReleaseView};
 use crate::time::{WallTime, rfc3339};
 
 /// The cluster version that introduced workload records.
@@ -20,7 +21,7 @@ pub enum GenerationCause {
     Edit,
     /// `kelson restart`.
     Restart,
-    /// An undo, an abort or a pin that restored an earlier generation.
+    /// An undo, an abort or a pin that restored an earlier release.
     Rollback,
 }
 
@@ -28,7 +29,7 @@ pub enum GenerationCause {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct GenerationInfo {
-    /// The commit that its specification comes from; absent for edits and restarts.
+    /// The revision that its specification comes from; absent for edits and restarts.
     pub revision: Option<Revision>,
     /// The commit's author, or the user.
     pub by: Principal,
@@ -40,8 +41,14 @@ pub struct GenerationInfo {
     pub cause: GenerationCause,
     /// Whether its scheduler has declared a generation with its templates good.
     pub was_good: bool,
-    /// For a rollback, the generation that it restored.
+    /// For a rollback, the release that it restored.
     pub restores: Option<u64>,
+    /// The revision that the object was accepted from before `revision`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub previous: Option<Revision>,
+    /// The commits between the two that made it, newest first; empty if unknown.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub commits: Vec<CommitRef>,
 }
 
 /// Why a run of a task failed.
@@ -97,17 +104,23 @@ pub struct TaskFailure {
 pub struct WorkloadRecordView {
     /// The restarts of all its tasks since it was created.
     pub total_restarts: u64,
+    /// Its retained releases, newest first.
+    #[serde(default)]
+    pub releases: Vec<ReleaseView>,
     /// Its retained generations, newest first.
     pub revisions: Vec<WorkloadRevision>,
     /// Its last failures, newest first.
     pub failures: Vec<FailureRow>,
 }
 
-/// A generation to which a workload can return.
+/// One generation of a workload.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct WorkloadRevision {
     /// Its number.
     pub generation: u64,
+    /// The release that it belongs to.
+    #[serde(default)]
+    pub release: u64,
     /// Absent if it was created before cluster version 4.
     pub info: Option<GenerationInfo>,
 }

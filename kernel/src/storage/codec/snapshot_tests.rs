@@ -44,6 +44,7 @@ fn large(objects: u64) -> State {
                 column: None,
             },
             written: None,
+            commits: Vec::new(),
         };
         let entry = Entry {
             principal: Principal::kernel(),

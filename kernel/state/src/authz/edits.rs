@@ -7,6 +7,7 @@ use kelson_model::route::RouteSpec;
 use kelson_model::spec::Spec;
 
 use crate::command::{Command, set_at};
+use crate::lifecycle::rollback::{UndoTarget, checked_target};
 use crate::state::State;
 
 impl Command {
@@ -14,8 +15,10 @@ impl Command {
     /// commands, for a revert to git, and if `apply` will reject it.
     pub fn manual_change(&self, state: &State) -> Option<(&ObjectKey, Spec)> {
         if let Self::UndoRollout(undo) = self {
-            let target = state.objects.get(&undo.object)?.generation_of(undo.to)?;
-            return Some((&undo.object, target.spec.clone()));
+            let object = state.objects.get(&undo.object)?;
+            let target = checked_target(state, object, UndoTarget::Generation(undo.to)).ok()?;
+            let reader = state.template_reader(&undo.object);
+            return Some((&undo.object, object.spec_after_restore(target, reader)));
         }
         let Self::SetField(set) = self else {
             return None;

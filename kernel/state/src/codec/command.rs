@@ -72,7 +72,7 @@ commands! {
     6 CommitTurn "commitTurn" &[0, 2];
     7 InstallFramework "installFramework" FIRST;
     8 FailFramework "failFramework" FIRST;
-    9 Stage "stage" &[0, 2];
+    9 Stage "stage" &[0, 2, 5];
     10 Accept "accept" &[0, 2, 5];
     11 ReportSource "reportSource" FIRST;
     12 RecordDrift "recordDrift" FIRST;
@@ -125,10 +125,10 @@ commands! {
     94 CordonAgent "cordonAgent" &[3];
     95 HealTasks "healTasks" &[4];
     96 ResetLossLimit "resetLossLimit" &[4];
-    97 UndoRollout "undoRollout" &[4];
+    97 UndoRollout "undoRollout" &[4, 5];
     100 SetOverride "setOverride" &[2, 4];
     101 RecordFate "recordFate" SECOND;
-    102 DeclareSource "declareSource" SECOND;
+    102 DeclareSource "declareSource" &[2, 5];
     103 RemoveObject "removeObject" SECOND;
     104 AskFetch "askFetch" SECOND;
     105 RecordNotified "recordTold" SECOND;

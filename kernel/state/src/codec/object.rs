@@ -22,7 +22,7 @@ form!(Lifecycle { prune, drift, wave since 2, depends_on since 2, hook since 2, 
 form!(MovedFrom { name, namespace });
 form!(Dependency { kind as Name, name as Name, namespace, until });
 form!(Ignored { path as Name, owner as Name });
-form!(DesiredObject { key, labels as Name, lifecycle, spec, origin, written });
+form!(DesiredObject { key, labels as Name, lifecycle, spec, origin, written, commits since 5 });
 form!(Quarantine {
     generation,
     spec,
@@ -74,7 +74,9 @@ form!(Generation {
     templates,
     template_ids,
     restart since 3,
-    info since 4
+    info since 4,
+    release since 5,
+    has_failed since 5
 });
 form!(Restart { count, spec });
 form!(RestartWorkload { object });

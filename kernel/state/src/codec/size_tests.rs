@@ -340,6 +340,7 @@ fn a_staged_object_adds_little_to_its_specification() {
             column: None,
         },
         written: Some(Digest::of(b"")),
+        commits: Vec::new(),
     };
     let stage = |count: u64| {
         bytes_of(Command::Stage(Stage {

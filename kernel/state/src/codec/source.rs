@@ -97,7 +97,9 @@ form!(Change {
     object,
     operation,
     generation,
-    fields
+    fields,
+    release since 5,
+    commit since 5
 });
 
 numbers!(Outcome, "outcome" {

@@ -80,7 +80,7 @@ tables! {
     /// Singleton fields: the cluster ID, counters and the journal's floors.
     1 Head "the state" &[0, 2, 3];
     /// Objects.
-    2 Objects "objects" &[0, 2, 3, 4];
+    2 Objects "objects" &[0, 2, 3, 4, 5];
     /// The object of each workload.
     3 Workloads "workloads" FIRST;
     /// Tasks.
@@ -98,7 +98,7 @@ tables! {
     /// Staged revisions, without their contents.
     10 Staged "staged revisions" FIRST;
     /// Staged objects.
-    11 StagedObjects "staged objects" &[0, 2];
+    11 StagedObjects "staged objects" &[0, 2, 5];
     /// Objects staged for pruning.
     12 StagedPrunes "objects staged to go" FIRST;
     /// Namespaces.
@@ -170,7 +170,7 @@ tables! {
     /// Workloads that make their scheduler fail.
     86 Isolated "isolated workloads" &[3];
     /// The deployment history.
-    90 History "history" &[2, 4];
+    90 History "history" &[2, 4, 5];
     /// The alerts that are firing.
     91 Alerts "alerts" &[4];
     /// The replicated configuration.

@@ -1,5 +1,6 @@
 //! Encodings of workload records and rollbacks.
 
+use kelson_model::release::CommitRef;
 use kelson_model::rollback::{RollbackStatus, UndoRollout};
 use kelson_model::workload_record::{FailureCause, GenerationCause, GenerationInfo, TaskFailure};
 
@@ -20,8 +21,11 @@ form!(GenerationInfo {
     at,
     cause,
     was_good,
-    restores
+    restores,
+    previous since 5,
+    commits since 5
 });
+form!(CommitRef { revision, author as Name });
 form!(TaskFailure {
     index, at, task, slot, agent, agent_name as Name, generation, cause, code, signal,
     message as UnhashedName, started_at, restarts,
@@ -42,5 +46,7 @@ form!(UndoRollout {
     object,
     generation,
     to,
-    reason
+    reason,
+    release since 5,
+    anyway since 5
 });

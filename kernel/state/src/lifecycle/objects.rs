@@ -11,6 +11,7 @@ use kelson_model::history::{Change, Happening, Operation, Outcome};
 use kelson_model::id::{Index, Revision};
 use kelson_model::object::{DesiredObject, ObjectKey, PrunePolicy};
 use kelson_model::overrides::{Order, Override};
+use kelson_model::release::{CommitRef, RELEASES_SINCE};
 use kelson_model::request::Refusal;
 use kelson_model::source::SourceRecord;
 use kelson_model::spec::Spec;
@@ -19,7 +20,7 @@ use kelson_model::workload_record::GenerationCause;
 use super::frameworks::{is_terminating, kinds_of};
 use super::removal::{finish_unordered_removals, free_name, is_in_ordered_removal, stop_all_tasks};
 use super::reservations::reconcile_reservations;
-use super::rollback::{mark_restored, pinned_version};
+use super::rollback::{mark_restored, pinned_release};
 use super::spec_diff::changed_fields;
 use super::volumes::{adopt_volumes, grow_volumes, orphan_volumes};
 use crate::context::Context;
@@ -68,38 +69,58 @@ pub(crate) fn set_object(
     object.lifecycle.clone_from(&desired.lifecycle);
     object.origin = revision.map(|_| desired.origin.clone());
     object.source = Some(source.to_owned());
-    object.revision = revision.cloned();
-    let rollback = object.rollback.clone();
-    let spec = object.spec_for(desired);
-    let ended_rollback = rollback.filter(|_| object.rollback.is_none());
-    let restored = pinned_version(state, context, &object, &spec);
+    let previous = std::mem::replace(&mut object.revision, revision.cloned());
+    let (reader, version) = (state.template_reader(&desired.key), state.cluster_version);
+    let (rollback, quarantine) = (object.rollback.clone(), object.quarantine.clone());
+    let (spec, good) = match object.spec_for_quarantined(desired, reader, context.wall) {
+        Some((spec, good)) => (spec, Some(good)),
+        None => (object.spec_for(desired, reader), None),
+    };
+    let pinned = pinned_release(state, context, &object, &spec);
     object.accept_desired(spec.digest(), desired.written.clone());
-    let is_changed = object.put_spec(
-        &spec,
-        state.template_reader(&desired.key),
-        context.now,
-        &context.principal,
-        context.wall,
-    );
+    let is_changed = object.put_spec(&spec, reader, context.now, &context.principal, context.wall);
+    if is_changed && !is_revived {
+        object.extend_quarantine(quarantine, version);
+    }
     if let Some(seat) = &seat {
         state.ensure_seat(seat);
     }
-    // A manual edit that git adopts becomes a version.
-    if is_changed || spec != accepted {
-        let is_revert = spec == accepted && !is_revived;
-        let cause = if is_revert {
-            GenerationCause::Edit
-        } else {
-            GenerationCause::Commit
-        };
-        object.record_origin(state.cluster_version, context, cause);
-        if let Some(target) = restored.filter(|_| is_changed && !is_revert) {
-            mark_restored(state, &mut object, &target);
+    let is_revert = spec == accepted && !is_revived && (!is_new || version < RELEASES_SINCE);
+    let commits = desired.commits.get(..CommitRef::MAX_PER_CHANGE);
+    let commits = commits.unwrap_or(&desired.commits);
+    if is_changed && is_revert {
+        object.record_origin(version, context, GenerationCause::Edit);
+    } else if is_changed || spec != accepted {
+        // That includes a manual edit that git adopts.
+        object.record_origin(version, context, GenerationCause::Commit);
+        if version >= RELEASES_SINCE {
+            object.record_commits(previous, commits);
+        }
+        match (good, pinned) {
+            (Some(good), _) if is_changed => object.record_restored(&good),
+            (None, Some(target)) if is_changed => mark_restored(state, &mut object, &target),
+            _ => {}
         }
     }
+    // The history lists what changed in git, unless this only reverts drift.
+    let in_git = rollback.as_ref().map_or(&accepted, |it| &it.rejected);
+    let has_ended = rollback.is_some() && object.rollback.is_none();
+    let (before, after) = match &object.rollback {
+        Some(held) if spec != accepted => (in_git, &held.rejected),
+        Some(_) | None if is_changed => (&earlier, &spec),
+        Some(_) => (&spec, &spec),
+        None => (in_git, &spec),
+    };
+    let change = (is_changed || before != after).then(|| Change {
+        commit: commits.first().cloned(),
+        ..match is_new {
+            true => object.change(Operation::Created, Vec::new()),
+            false => object.change(Operation::Changed, changed_fields(before, after)),
+        }
+    });
     let generation = object.generation;
     state.put_object(object);
-    if ended_rollback.is_some() {
+    if has_ended {
         let message = format!("{} tracks git again: its manifest has changed", desired.key);
         state.push_event(context.event("RollbackEnded", Some(&desired.key), message));
     }
@@ -127,23 +148,7 @@ pub(crate) fn set_object(
         grow_volumes(state, context, &desired.key);
         reconcile_reservations(state, context, &desired.key);
     }
-    // If git adopts a manual edit, there is no new generation, and the current one now counts as
-    // from git.
-    let accepted = ended_rollback.map_or(accepted, |it| it.rejected.clone());
-    let earlier = if is_changed { earlier } else { accepted };
-    (is_changed || earlier != spec).then(|| Change {
-        object: desired.key.clone(),
-        operation: if is_new {
-            Operation::Created
-        } else {
-            Operation::Changed
-        },
-        generation,
-        fields: match is_new {
-            true => Vec::new(),
-            false => changed_fields(&earlier, &spec),
-        },
-    })
+    change
 }
 
 /// A source without a preceding environment tracks its branch again.
@@ -203,12 +208,7 @@ pub(crate) fn remove_object(
         .filter(|it| !it.is_removed)
         .cloned()?;
     let policy = object.lifecycle.prune;
-    let change = Change {
-        object: key.clone(),
-        operation: Operation::Removed,
-        generation: object.generation,
-        fields: Vec::new(),
-    };
+    let change = Change::new(key.clone(), Operation::Removed, object.generation);
     state.push_event(context.event(
         "ObjectRemoved",
         Some(key),
@@ -309,10 +309,5 @@ pub(crate) fn transfer_object(
     state.put_object(object);
     let message = format!("{key} is transferred to the source {new_owner}");
     state.push_event(context.event("ObjectTransferred", Some(key), message));
-    Some(Change {
-        object: key.clone(),
-        operation: Operation::Transferred,
-        generation,
-        fields: Vec::new(),
-    })
+    Some(Change::new(key.clone(), Operation::Transferred, generation))
 }

@@ -95,6 +95,8 @@ pub(crate) fn rename(
         operation,
         generation: before.generation,
         fields: Vec::new(),
+        release: 0,
+        commit: None,
     };
     Ok(vec![
         change(key, Operation::Renamed),

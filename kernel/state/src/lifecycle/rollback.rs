@@ -1,14 +1,16 @@
-//! Plans and validates the return of one workload to an earlier generation.
+//! Plans and validates the return of one workload to an earlier release.
 
 use std::sync::Arc;
 
 use kelson_model::code::Code;
+use kelson_model::id::WorkloadId;
 use kelson_model::object::RolloutState;
 use kelson_model::overrides::Order;
+use kelson_model::release::RELEASES_SINCE;
 use kelson_model::request::Refusal;
 use kelson_model::rollback::{RestoredField, UndoPlan};
 use kelson_model::spec::Spec;
-use kelson_model::workload_record::{RECORDS_SINCE, WorkloadRevision};
+use kelson_model::workload_record::{GenerationCause, RECORDS_SINCE, WorkloadRevision};
 
 use super::spec_diff::changed_fields;
 use crate::context::Context;
@@ -16,59 +18,60 @@ use crate::object::{Generation, Object};
 use crate::reply::refusal;
 use crate::state::State;
 
-const LIST_HINT: &str = "`kelson rollout history` lists the retained generations";
+const LIST_HINT: &str = "`kelson rollout history` lists the retained releases";
 
-/// The generation to return to.
+/// The release to return to.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum UndoTarget {
-    /// The version before the last change.
+    /// The one before the newest.
     Previous,
-    /// The version that the rollout in progress replaces.
+    /// The one that the rollout in progress replaces.
     Stable,
-    /// This one.
+    /// The one that this generation belongs to.
     Generation(u64),
 }
 
 /// Plans an undo.
 ///
 /// # Errors
-/// There is no such version, or it may no longer run.
+/// There is no such release, or it may no longer run.
 pub fn plan_undo(state: &State, object: &Object, to: UndoTarget) -> Result<UndoPlan, Refusal> {
     let target = checked_target(state, object, to)?;
-    let live = object
-        .workload
-        .into_iter()
-        .flat_map(|it| state.live_tasks_of(it));
+    let (mut restored, reader) = (object.clone(), state.template_reader(&object.key));
+    restored.bind_restored(target, reader);
+    let kept = restored.history.last().map(|it| it.template_ids.as_slice());
+    let live = object.workload.into_iter();
+    let live = live.flat_map(|it| state.live_tasks_of(it));
     Ok(UndoPlan {
         object: object.key.clone(),
         generation: object.generation,
+        release: object.release(),
         target: WorkloadRevision {
             generation: target.number,
+            release: target.release(),
             info: target.info.clone(),
         },
-        fields: restored_fields(object, target),
+        restores: object.release_view(target.release()),
+        fields: restored_fields(&object.spec, &restored.spec),
         replaced_tasks: live
-            .filter(|it| !target.template_ids.contains(&it.template_id()))
+            .filter(|it| !kept.unwrap_or_default().contains(&it.template_id()))
             .count(),
     })
 }
 
-/// The fields that restoring a generation changes.
-pub fn restored_fields(object: &Object, target: &Generation) -> Vec<RestoredField> {
-    let restored = object.restored_spec(target);
+/// The fields that differ between the active specification and a restored one.
+pub fn restored_fields(active: &Spec, restored: &Spec) -> Vec<RestoredField> {
     let value = |spec: &Spec, path: &str| spec.pointer(path.strip_prefix("/spec")?);
     let field = |path: String| RestoredField {
-        before: value(&object.spec, &path),
-        after: value(&restored, &path),
+        before: value(active, &path),
+        after: value(restored, &path),
         path,
     };
-    changed_fields(&object.spec, &restored)
-        .into_iter()
-        .map(field)
-        .collect()
+    let paths = changed_fields(active, restored);
+    paths.into_iter().map(field).collect()
 }
 
-/// Selects the generation, and checks it against the rules that apply now.
+/// Selects the generation to restore, and checks it against the rules that apply now.
 pub(crate) fn checked_target<'a>(
     state: &State,
     object: &'a Object,
@@ -92,15 +95,17 @@ pub(crate) fn checked_target<'a>(
             use_git,
         ));
     }
+    let reader = state.template_reader(key);
     let previous = || {
-        object.previous_version().ok_or_else(|| {
+        object.previous_release(reader).ok_or_else(|| {
             refused(
-                "no earlier version that completed its rollout is retained",
+                "no earlier release that completed its rollout is retained",
                 LIST_HINT,
             )
         })
     };
-    let target = match to {
+    let has_releases = state.cluster_version >= RELEASES_SINCE;
+    let mut target = match to {
         UndoTarget::Previous => previous()?,
         UndoTarget::Stable if !is_rolling_out(state, object) => {
             return Err(refused(
@@ -114,15 +119,26 @@ pub(crate) fn checked_target<'a>(
                 .map_or_else(previous, Ok)?
         }
         UndoTarget::Generation(number) => {
-            let found = object
-                .generation_of(number)
-                .filter(|_| number != object.generation);
-            found.ok_or_else(|| {
-                refused(&format!("it has no earlier generation {number}"), LIST_HINT)
-            })?
+            let found = object.generation_of(number);
+            let found = found.filter(|_| has_releases || number != object.generation);
+            found.ok_or_else(|| refused(&format!("it has no release {number}"), LIST_HINT))?
         }
     };
-    let spec = object.restored_spec(target);
+    if has_releases {
+        let release = target.release();
+        target = object.restore_point(release).unwrap_or(target);
+        let is_active = object.history.last().is_some_and(|it| {
+            it.release() == release
+                && it.restarts() == object.restarts_after_restore(target, reader)
+        });
+        if is_active && !object.is_rolled_back(release) {
+            return Err(refused(
+                &format!("release {release} is its newest, and counts and secrets are not undone"),
+                use_git,
+            ));
+        }
+    }
+    let spec = object.spec_after_restore(target, reader);
     let tenancy = object.source.as_deref().and_then(|it| state.tenancy(it));
     let violation = state
         .explain_violation(object, target.number)
@@ -170,8 +186,8 @@ fn tracks_good_version(state: &State, object: &Object) -> bool {
         && framework.is_some_and(|it| it.is_built_in)
 }
 
-/// Marks the newest generation as a rollback. A proven version is good from the start, so it
-/// passes no canary step and is never rolled back to the version that it replaces.
+/// Marks the newest generation as a rollback. A proven release is good from the start, so it
+/// passes no canary step and is never rolled back to the release that it replaces.
 pub(crate) fn mark_restored(state: &State, object: &mut Object, target: &Generation) {
     object.record_restored(target);
     if tracks_good_version(state, object)
@@ -182,8 +198,38 @@ pub(crate) fn mark_restored(state: &State, object: &mut Object, target: &Generat
     }
 }
 
-/// The proven generation that `spec` restores, if it comes from a pinned revision.
-pub(super) fn pinned_version(
+/// Gives the current count and secrets to the good release of a workload that its scheduler has
+/// just rolled back, if its good generation has others.
+pub(crate) fn complete_automatic_rollback(
+    state: &mut State,
+    context: &Context,
+    workload: WorkloadId,
+) {
+    let Some(object) = state.object_of(workload) else {
+        return;
+    };
+    let reader = state.template_reader(&object.key);
+    let due = object.automatic_rollback(reader, context.wall);
+    let Some((good, status)) = due.filter(|(good, _)| {
+        let spec = object.spec_after_restore(good, reader);
+        object.quarantined_generation() == object.generation
+            && spec != good.spec
+            && reader.is_same_release(&spec, &good.spec)
+    }) else {
+        return;
+    };
+    let message = format!("{} was {status}", object.key);
+    let mut object = Object::clone(object);
+    object.restore(&good, reader, context, status);
+    object.record_origin(state.cluster_version, context, GenerationCause::Rollback);
+    // It is not declared good, so the scheduler can still reject a secret's new value.
+    object.record_restored(&good);
+    state.push_event(context.event("RolledBack", Some(&object.key), message));
+    state.put_object(object);
+}
+
+/// The proven generation whose release `spec` restores, if it comes from a pinned revision.
+pub(super) fn pinned_release(
     state: &State,
     context: &Context,
     object: &Object,
@@ -199,8 +245,15 @@ pub(super) fn pinned_version(
     {
         return None;
     }
+    let reader = state.template_reader(&object.key);
+    let is_restored = |it: &Generation| {
+        let old = object
+            .lifecycle
+            .preserve_ignored(&it.spec, object.accepted_spec());
+        old == *spec || it.release() != object.release() && reader.is_same_release(&old, spec)
+    };
     let mut newest_first = object.history.iter().rev();
     newest_first
-        .find(|it| !object.is_unproven(it) && object.restored_spec(it) == *spec)
+        .find(|it| !object.is_unproven(it) && is_restored(it))
         .cloned()
 }

@@ -23,6 +23,7 @@ const RECOVERY_FACTOR: u64 = 3;
 pub fn workload_record(state: &State, object: &Object) -> WorkloadRecordView {
     let revisions = object.history.iter().rev().map(|it| WorkloadRevision {
         generation: it.number,
+        release: it.release(),
         info: it.info.clone(),
     });
     let failures = state.failures_of(object).iter().rev().map(|it| FailureRow {
@@ -41,6 +42,7 @@ pub fn workload_record(state: &State, object: &Object) -> WorkloadRecordView {
     });
     WorkloadRecordView {
         total_restarts: state.total_restarts(object),
+        releases: object.releases(),
         revisions: revisions.collect(),
         failures: failures.collect(),
     }
@@ -88,11 +90,11 @@ pub fn explain_restarts(state: &State, object: &Object, now: WallTime) -> Option
     })
 }
 
-/// Explains a user's rollback.
+/// Explains a rollback.
 pub fn explain_rollback(object: &Object) -> Option<Explanation> {
     let status = &object.rollback.as_ref()?.status;
     Some(line(
         "RolledBack",
-        format!("{status}; the next commit that changes it is deployed"),
+        format!("{status}; this lasts until git has a new release"),
     ))
 }

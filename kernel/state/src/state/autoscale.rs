@@ -93,7 +93,8 @@ impl State {
         let target = object.workload.and(object.target_generation())?;
         let undone = || {
             let rejected = &object.rollback.as_ref()?.rejected;
-            // An undo that replaces no task is aimed at the policy itself.
+            // Only an undo from before cluster version 5 drops the policy. If it replaced no task,
+            // it was aimed at the policy itself.
             let mut retained = object.history.iter();
             let is_same_version =
                 retained.any(|it| it.spec == *rejected && it.template_ids == target.template_ids);

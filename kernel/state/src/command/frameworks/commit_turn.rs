@@ -20,6 +20,7 @@ use serde::Deserialize;
 
 use super::call_framework;
 use crate::context::Context;
+use crate::lifecycle::rollback::complete_automatic_rollback;
 use crate::lifecycle::{Launch, TaskMilestone, emit_task_events, forget, launch, order_stop};
 use crate::object::{Object, Quarantine, Status};
 use crate::record::{Seat, SubsetRecord};
@@ -131,6 +132,14 @@ pub(crate) fn apply(state: &mut State, context: &Context, command: &CommitTurn) 
         has_changed |= changes;
     }
     emit_task_events(state, context, TaskMilestone::Launched, &launched);
+    // After the turn's other operations, which refer to the quarantined generation.
+    for operation in &command.operations {
+        if let Op::Quarantine { workload, .. } = &operation.op
+            && state.own_object(&command.seat, *workload).is_ok()
+        {
+            complete_automatic_rollback(state, context, *workload);
+        }
+    }
     let Some(seat) = state.seats.get(&command.seat) else {
         return abort("the seat no longer exists");
     };
@@ -323,14 +332,14 @@ fn apply_operation(
                 .written
                 .clone()
                 .filter(|_| object.desired.as_ref() == Some(&spec));
-            object.quarantine = Some(Quarantine {
+            object.set_quarantine(Quarantine {
                 generation: *generation,
                 spec,
                 written,
                 reason: reason.clone(),
             });
             let message = format!(
-                "{} generation {generation} is not retried until it changes in git: {reason}",
+                "{} generation {generation} is not retried until git has a new release: {reason}",
                 object.key
             );
             state.push_event(context.event("Quarantined", Some(&object.key), message));

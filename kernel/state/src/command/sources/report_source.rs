@@ -185,6 +185,8 @@ fn completed_transfers(state: &State, before: &SourceRecord, after: &SourceRecor
         operation: Operation::Transferred,
         generation: it.generation,
         fields: Vec::new(),
+        release: 0,
+        commit: None,
     });
     changes.collect()
 }

@@ -2,7 +2,7 @@
 
 use kelson_model::code::Code;
 use kelson_model::drift::ManualField;
-use kelson_model::history::{Change, Happening, Operation, Outcome};
+use kelson_model::history::{Happening, Operation, Outcome};
 use kelson_model::image_pins::{TagUse, unpin_changed};
 use kelson_model::object::DesiredObject;
 use kelson_model::request::{Refusal, SetField};
@@ -116,6 +116,7 @@ pub(crate) fn apply(
     let is_owner = object
         .lifecycle
         .is_owned_by(changed, &context.principal.actor);
+    let quarantine = object.quarantine.clone();
     if object.put_spec(&spec, reader, context.now, &context.principal, context.wall) {
         let field = ManualField {
             path: changed.to_owned(),
@@ -123,6 +124,7 @@ pub(crate) fn apply(
             at: context.wall,
         };
         object.record_manual_edit(&accepted, field);
+        object.extend_quarantine(quarantine, state.cluster_version);
         object.record_origin(state.cluster_version, context, GenerationCause::Edit);
         let message = format!(
             "{} set {} of {} to {}",
@@ -134,12 +136,7 @@ pub(crate) fn apply(
         state.push_event(context.event("ChangedByHand", Some(&command.object), message));
         // An owner may be a controller, whose rows would evict those that rollback relies on.
         if !is_owner {
-            let change = Change {
-                object: command.object.clone(),
-                operation: Operation::Changed,
-                generation: object.generation,
-                fields: changed_fields(&accepted, &spec),
-            };
+            let change = object.change(Operation::Changed, changed_fields(&accepted, &spec));
             let message = format!("{} was changed manually", command.object);
             state.push_edit(context, &command.object, Some(change), &message);
         }
@@ -203,12 +200,7 @@ fn revert(state: &mut State, context: &Context, mut object: Object) -> Result<Re
     if let Some(source) = &object.source {
         let revision = object.revision.as_ref();
         state.push_history(Happening {
-            changes: vec![Change {
-                object: key.clone(),
-                operation: Operation::Changed,
-                generation,
-                fields,
-            }],
+            changes: vec![object.change(Operation::Changed, fields)],
             ..context.history_row(source, revision, Outcome::Restored, &message)
         });
     }

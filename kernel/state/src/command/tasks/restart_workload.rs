@@ -42,9 +42,10 @@ pub(crate) fn apply(
     }
     let mut object = Object::clone(object);
     if object.quarantined_generation() == object.generation {
-        // If the last good specification is the same, only an earlier restart has failed.
+        // If the good release is the same, only a restart or a secret's new value has failed.
         let good = object.generation_of(object.good_generation);
-        if good.is_none_or(|good| good.spec != object.spec) {
+        let reader = state.template_reader(key);
+        if good.is_none_or(|good| !reader.is_same_release(&good.spec, &object.spec)) {
             return Err(refusal(
                 Code::RestartRefused,
                 format!("cannot restart {key}: its latest change failed and was rolled back"),

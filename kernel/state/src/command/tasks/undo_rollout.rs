@@ -1,8 +1,9 @@
-//! Returns one workload to an earlier generation, until a commit changes its specification.
+//! Returns one workload to an earlier release, until git has a new one.
 
 use kelson_model::code::Code;
-use kelson_model::history::{Change, Operation};
+use kelson_model::history::Operation;
 use kelson_model::overrides::Override;
+use kelson_model::release::RELEASES_SINCE;
 use kelson_model::request::Refusal;
 use kelson_model::rollback::{RollbackStatus, UndoRollout};
 use kelson_model::workload_record::GenerationCause;
@@ -27,13 +28,26 @@ pub(crate) fn apply(
             "see `kelson status`",
         ));
     };
-    if before.generation != command.generation {
+    let running = before.release();
+    if command.release != 0 && command.release != running {
+        let message = format!("{key} now runs release {running}, not {}", command.release);
+        return Err(refusal(Code::StalePlan, message, "plan again"));
+    } else if command.release == 0 && before.generation != command.generation {
         let message = format!("{key} has changed since the rollback was planned");
         return Err(refusal(Code::StalePlan, message, "plan again"));
     }
     let target = checked_target(state, &before, UndoTarget::Generation(command.to))?;
+    let restores = target.restored_number();
+    if state.cluster_version >= RELEASES_SINCE && before.is_rolled_back(restores) && !command.anyway
+    {
+        return Err(refusal(
+            Code::RollbackRefused,
+            format!("cannot return {key} to release {restores}: it was rolled back"),
+            "add --anyway to run it again",
+        ));
+    }
     let status = RollbackStatus {
-        restores: target.number,
+        restores,
         by: context.principal.clone(),
         at: context.wall,
         reason: command.reason.chars().take(Override::MAX_REASON).collect(),
@@ -44,12 +58,8 @@ pub(crate) fn apply(
     object.record_origin(state.cluster_version, context, GenerationCause::Rollback);
     mark_restored(state, &mut object, target);
     let generation = object.generation;
-    let change = Change {
-        object: key.clone(),
-        operation: Operation::Changed,
-        generation,
-        fields: changed_fields(&before.spec, &object.spec),
-    };
+    let fields = changed_fields(&before.spec, &object.spec);
+    let change = object.change(Operation::Changed, fields);
     state.put_object(object);
     state.check_aliases(std::iter::once(key))?;
     state.push_edit(context, key, Some(change), &message);

@@ -91,6 +91,7 @@ fn desired() -> DesiredObject {
         spec: json!({"instances": 3, "ratio": 0.5, "run": {"command": "true"}}).into(),
         origin: origin(),
         written: Some(digest()),
+        commits: Vec::new(),
     }
 }
 

@@ -137,6 +137,7 @@ pub(crate) fn desired(key: &ObjectKey, spec: Value) -> DesiredObject {
             column: None,
         },
         written: None,
+        commits: Vec::new(),
     }
 }
 

@@ -27,6 +27,8 @@ pub(crate) fn undo(name: &str, generation: u64, to: u64) -> Command {
         generation,
         to,
         reason: "it leaks".to_owned(),
+        release: 0,
+        anyway: false,
     })
 }
 

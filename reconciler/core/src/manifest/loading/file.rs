@@ -330,6 +330,7 @@ impl FileContext<'_> {
                 spec: checked.value.into(),
                 origin,
                 written: Some(source_digest::digest(&spec.value)),
+                commits: Vec::new(),
             },
             spans: Spans::from_node(document),
             file_refs,

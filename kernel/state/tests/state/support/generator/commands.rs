@@ -197,8 +197,7 @@ generators! { it;
         object: it.key(),
         generation: it.generation(),
         to: it.generation().saturating_sub(it.one_of([1, 1, 2])),
-        reason: String::new(),
-    };
+        reason: String::new(), release: 0, anyway: false, };
     Scale 8 => Scale { changes: vec![it.scale()] };
     RecordTaskMessages 2 => RecordTaskMessages {
         agent: it.host(),
