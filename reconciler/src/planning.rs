@@ -80,6 +80,9 @@ pub fn plan_revision(
         Lineage::Behind => true,
         Lineage::Rewritten => mirror.force_push(&record.name) == ForcePush::Hold,
     };
+    // Below cluster version 5, and in the CLI, the status only shows whether anything waits.
+    let is_waiting = record.kept.iter().any(|it| it.reason.is_waiting());
+    let unfinished = (record.unfinished.as_deref()).or((!is_waiting).then_some([].as_slice()));
     let context = PlanContext {
         source: &record.name,
         revision,
@@ -96,6 +99,7 @@ pub fn plan_revision(
             others: &others,
             earlier: inputs.earlier,
             reservations: inputs.reservations,
+            unfinished,
             is_atomic: spec.apply == ApplyMode::Atomic,
             is_gated: spec.approve == ApprovalMode::Manual || !spec.windows.is_empty(),
             consent: record.consent.as_ref(),

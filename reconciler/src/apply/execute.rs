@@ -113,7 +113,7 @@ pub(crate) async fn execute_plan(
             .iter()
             .filter(|it| it.kind == StepKind::Transfer)
             .count(),
-        unfinished: None,
+        unfinished: plan.unfinished.clone(),
         author: author.filter(|_| !only_reverts),
         is_cancellable: true,
     };

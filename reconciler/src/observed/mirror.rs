@@ -282,7 +282,6 @@ impl Mirror {
             changes.health = std::mem::replace(&mut before.health, object.health) != object.health;
             changes.health |= before.served_ports != object.served_ports;
             before.served_ports.clone_from(&object.served_ports);
-            changes.health |= before.good_generation != object.good_generation;
             before.good_generation = object.good_generation;
         }
         changes.objects = before.as_ref() != Some(&object);

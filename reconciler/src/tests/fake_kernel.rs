@@ -558,6 +558,7 @@ impl State {
         self.accepted.push(accept.revision.clone());
         self.source.name = accept.source;
         self.source.applied = Some(accept.revision);
+        self.source.unfinished = accept.unfinished.or(self.source.unfinished.take());
         self.source.held = None;
         self.source.holds.clear();
         self.publish_source();

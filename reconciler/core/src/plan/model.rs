@@ -55,6 +55,9 @@ pub struct SourceControls<'a> {
     pub earlier: &'a [String],
     /// The objects that must not be deleted, because other sources declare them or might.
     pub reservations: &'a [Reservation],
+    /// The earlier revisions whose objects later waves wait for. `None` if a release is in progress
+    /// and they are unknown, so that waves wait for every object.
+    pub unfinished: Option<&'a [Revision]>,
     /// Whether an error blocks the whole revision.
     pub is_atomic: bool,
     /// Whether manual approval or windows hold changes that lack consent.
@@ -260,6 +263,9 @@ pub struct Plan {
     /// The digest of the desired state that has passed the gates once the plan is applied.
     #[serde(skip)]
     pub consent: Option<Digest>,
+    /// The revisions that later waves wait for once the plan is applied, if it is ordered.
+    #[serde(skip)]
+    pub unfinished: Option<Vec<Revision>>,
     /// The text that an approval covers, one line per object. Empty if none is needed.
     #[serde(skip)]
     pub approving: String,
@@ -270,7 +276,9 @@ pub struct Plan {
 impl Plan {
     /// Whether there is nothing to apply, apart from held deletions.
     pub fn is_empty(&self) -> bool {
-        self.steps.iter().all(|step| step.held.is_some()) && self.stamps.marked_due.is_empty()
+        self.steps.iter().all(|step| step.held.is_some())
+            && self.stamps.marked_due.is_empty()
+            && self.stamps.widened.is_empty()
     }
 
     /// Whether any step, even a deferred or held one, changes the desired state and not only a
@@ -290,7 +298,7 @@ impl Plan {
         self.steps.iter().chain(&self.later)
     }
 
-    /// The objects to stage, in order: new, changed and moved objects, and stamped hooks.
+    /// The objects to stage, in order: new, changed and moved objects, then those without a step.
     pub fn to_stage<'a>(
         &'a self,
         loaded: &'a LoadedCommit,
@@ -302,6 +310,7 @@ impl Plan {
             .map(|object| &object.desired)
             .map(|object| self.stamps.replacements.get(&object.key).unwrap_or(object))
             .chain(&self.stamps.marked_due)
+            .chain(&self.stamps.widened)
     }
 
     /// The objects to prune, in order, without those that are held.

@@ -9,6 +9,7 @@ mod hooks;
 mod moves;
 mod order;
 mod policy_peers;
+mod prerequisites;
 mod removal;
 mod tenancy;
 mod transfers;

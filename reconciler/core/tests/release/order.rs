@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use kelson_model::code::Code;
-use kelson_model::object::{Health, Sync};
+use kelson_model::object::{Health, ObjectKey, Sync};
 use kelson_reconciler_core::manifest::{LoadedCommit, check_release};
 use kelson_reconciler_core::plan::Plan;
 use kelson_reconciler_core::render::{FileContents, summary};
@@ -47,6 +47,7 @@ fn a_plan_shows_what_comes_later_in_its_order() {
     let saved = serde_json::to_string(&plan).unwrap();
     let mut read: Plan = serde_json::from_str(&saved).unwrap();
     read.causes.clone_from(&plan.causes);
+    read.unfinished.clone_from(&plan.unfinished);
     assert_eq!(read, plan);
 }
 
@@ -80,14 +81,23 @@ fn a_release_is_stuck_behind_what_is_not_there_and_not_behind_what_is_on_its_way
 }
 
 #[test]
-fn a_commit_that_changes_nothing_releases_nothing_and_a_fix_may_take_the_sick_wave() {
-    let mut world = World::of(&[("db", "", 1), ("web", "wave: 1", 1)]);
+fn unrelated_commits_release_nothing_and_a_fix_may_take_the_failed_wave() {
+    let mut world = World::of(&[("db", "", 1), ("log", "", 1), ("web", "wave: 1", 1)]);
+    world.commit(&[("db", "", 2), ("log", "", 1), ("web", "wave: 1", 2)]);
+    assert_eq!(world.pass(), ["db"]);
     world.live("db").health = Health::Degraded;
-    for _ in 0..2 {
-        world.commit(&[("db", "", 1), ("web", "wave: 1", 2)]);
+    for (log, web) in [
+        (1, "wave: 1"),
+        (2, "wave: 1"),
+        (2, "nonsense"),
+        (3, "wave: 1"),
+    ] {
+        world.commit(&[("db", "", 2), ("log", "", log), ("web", web, 2)]);
+        world.pass();
         assert_eq!(world.finish(), NOTHING);
+        assert_eq!(world.live("web").generation, 1);
     }
-    world.commit(&[("db", "", 1), ("web", "wave: 0", 2)]);
+    world.commit(&[("db", "", 2), ("log", "", 3), ("web", "wave: 0", 2)]);
     assert_eq!(world.finish(), ["web"]);
 }
 
@@ -105,7 +115,7 @@ fn a_service_that_fails_after_its_rollout_blocks_only_its_dependents() {
     let mut world = World::of(&all(1));
     let db = world.live("db");
     // The commit also moves it within its file.
-    (db.health, db.good_generation, db.origin) = (Health::Degraded, db.generation, None);
+    (db.health, db.origin) = (Health::Degraded, None);
     world.commit(&all(2));
     assert_eq!(world.finish(), ["api", "web"]);
     assert!(world.why("report").contains("db (dependsOn)"));
@@ -116,24 +126,29 @@ fn a_service_that_fails_during_its_own_revision_blocks_later_waves() {
     let mut world = World::default();
     world.commit(&[("db", "", 1), ("web", "wave: 1", 1)]);
     world.pass();
-    let db = world.live("db");
-    (db.health, db.good_generation) = (Health::Degraded, db.generation);
+    world.live("db").health = Health::Degraded;
     assert_eq!(world.finish(), NOTHING);
 }
 
 #[test]
-fn a_failed_run_of_an_unchanged_cron_job_blocks_no_wave() {
-    let files = |version| {
-        let cron = manifest(("report", "", 1)).replace("Service", "CronJob");
-        let web = manifest(("web", "wave: 1", version));
-        load_texts(&[("a.yaml".to_owned(), cron), ("b.yaml".to_owned(), web)])
-    };
-    let mut world = World::default();
-    world.commit_loaded(files(1));
-    world.finish();
-    world.live("report").health = Health::Degraded;
-    world.commit_loaded(files(2));
-    assert_eq!(world.finish(), ["web"]);
+fn a_failure_that_a_complete_release_left_behind_blocks_no_wave() {
+    for kind in ["Service", "Job", "CronJob", "Stateful", "Daemon"] {
+        let files = |first, later| {
+            let failing = manifest(("failing", "", first)).replace("Service", kind);
+            let api = manifest(("api", "wave: 1", later));
+            let web = manifest(("web", "wave: 2", later));
+            let all = [("a.yaml", failing), ("b.yaml", api), ("c.yaml", web)];
+            load_texts(&all.map(|(path, text)| (path.to_owned(), text)))
+        };
+        let mut world = World::default();
+        world.commit_loaded(files(1, 1));
+        world.finish();
+        world.commit_loaded(files(2, 1));
+        assert_eq!(world.pass(), ["failing"]);
+        world.live("failing").health = Health::Degraded;
+        world.commit_loaded(files(2, 2));
+        assert_eq!(world.finish(), ["api", "web"], "{kind}");
+    }
 }
 
 #[test]
@@ -151,7 +166,8 @@ fn what_was_rolled_back_or_has_a_fault_is_not_healthy_whatever_its_tasks_do() {
     let mut world = World::of(&[("db", "", 1), ("web", "wave: 1", 1)]);
     world.commit(&[("db", "nonsense", 1), ("web", "wave: 1", 2)]);
     assert!(world.why("web").contains("db.yaml has an error"));
-    world.commit(&[("db", "", 1), ("web", "wave: 1", 2)]);
+    world.commit(&[("db", "", 2), ("web", "wave: 1", 2)]);
+    assert_eq!(world.pass(), ["db"]);
     world.live("db").quarantined = true;
     assert!(world.why("web").contains("was rolled back"));
     assert_eq!(world.finish(), NOTHING);
@@ -273,9 +289,15 @@ fn checked_pass(world: &mut World) {
         if let Some(object) = world.loaded.object(key) {
             let own = &object.desired.lifecycle;
             let others = world.loaded.objects.iter().map(|it| &it.desired);
-            let lower =
+            let mut lower =
                 others.filter(|it| it.lifecycle.hook.is_none() && it.lifecycle.wave < own.wave);
-            assert!(lower.map(|it| &it.key).all(is_done), "{key}");
+            let is_unchanged = |key: &ObjectKey| {
+                plan.all_steps().all(|step| step.object != *key) && !world.changed.contains(key)
+            };
+            assert!(
+                lower.all(|it| is_done(&it.key) || is_unchanged(&it.key)),
+                "{key}"
+            );
             assert!(
                 own.depends_on.iter().all(|it| is_done(&it.key(key))),
                 "{key}"

@@ -5,6 +5,7 @@ use std::sync::LazyLock;
 
 use kelson_model::framework::{Description, KindDescription};
 use kelson_model::id::{Digest, Revision};
+use kelson_model::lifecycle::Hook;
 use kelson_model::object::{Health, ObjectKey};
 use kelson_model::overrides::Override;
 use kelson_model::source::{Held, Release};
@@ -18,7 +19,7 @@ use crate::support::plans::{Observed, change_all};
 use crate::support::{accepted, load_with};
 
 /// Service, and a Job that says the same of its tasks.
-static KINDS: LazyLock<Kinds> = LazyLock::new(|| {
+pub(crate) static KINDS: LazyLock<Kinds> = LazyLock::new(|| {
     let schema = serde_json::json!({"$ref": "urn:kelson:template", "properties": {"instances": {"type": "integer", "default": 1}}});
     let kind = |name: &str| KindDescription {
         kind: name.to_owned(),
@@ -29,7 +30,13 @@ static KINDS: LazyLock<Kinds> = LazyLock::new(|| {
     let description = Description {
         name: "both".to_owned(),
         version: "0.1.0".to_owned(),
-        kinds: vec![kind("Service"), kind("Job"), kind("CronJob")],
+        kinds: vec![
+            kind("Service"),
+            kind("Job"),
+            kind("CronJob"),
+            kind("Stateful"),
+            kind("Daemon"),
+        ],
         config_schema: None,
     };
     Kinds::new([("both", &description)]).0
@@ -74,6 +81,9 @@ pub(crate) struct World {
     compared: RefCell<Comparison>,
     consent: Option<Digest>,
     applied: Option<Revision>,
+    unfinished: Vec<Revision>,
+    /// The objects that have changed since no change was last deferred to a later wave.
+    pub(crate) changed: Vec<ObjectKey>,
     commits: usize,
     pub(crate) pruned: usize,
     pub(crate) prune_hold: Option<Held>,
@@ -113,6 +123,7 @@ impl World {
             controls: SourceControls {
                 overrides: &self.overrides,
                 consent: self.consent.as_ref(),
+                unfinished: Some(&self.unfinished),
                 ..self.terms
             },
             ..PlanContext::default()
@@ -141,6 +152,7 @@ impl World {
                 live.generation = before.map_or(1, |before| before.generation + 1);
                 live.health = Health::Progressing;
                 begun.push(object.key.name.clone());
+                self.changed.push(object.key.clone());
             }
             self.observed.insert(object.key.clone(), live);
         }
@@ -149,10 +161,18 @@ impl World {
             self.pruned += 1;
             begun.push(format!("-{}", key.name));
         }
+        let mut later = plan
+            .later
+            .iter()
+            .filter_map(|it| self.loaded.object(&it.object));
+        if later.all(|it| !matches!(it.desired.lifecycle.hook, None | Some(Hook::Before))) {
+            self.changed.clear();
+        }
         let is_used = |word: &Release| plan.released.contains(&word.digest);
         self.released.retain(|word| !is_used(word));
         self.applied = self.revision.clone();
         self.consent.clone_from(&plan.consent);
+        self.unfinished = plan.unfinished.clone().unwrap();
         begun
     }
 

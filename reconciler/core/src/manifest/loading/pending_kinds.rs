@@ -7,7 +7,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use kelson_model::object::{ObjectKey, Origin};
+use kelson_model::object::{Lifecycle, ObjectKey, Origin};
 use kelson_model::source::Fault;
 use serde_json::Value;
 
@@ -34,6 +34,8 @@ pub struct WaitingObject {
     pub key: ObjectKey,
     /// Its previous key, from `movedFrom`.
     pub former: Option<ObjectKey>,
+    /// Its `metadata.lifecycle`.
+    pub lifecycle: Lifecycle,
     /// Where its document begins.
     pub origin: Origin,
     /// The framework whose active version rejects it, or `None` if no framework provides its kind.
@@ -86,6 +88,7 @@ impl LoadedCommit {
                     self.waiting.push(WaitingObject {
                         key: envelope.key.clone(),
                         former: envelope.lifecycle.previous_key(&envelope.key),
+                        lifecycle: envelope.lifecycle.clone(),
                         origin: origin.clone(),
                         framework: document.framework.clone(),
                         rejection: document.faults.first().map(|fault| fault.message.clone()),
@@ -113,6 +116,7 @@ impl LoadedCommit {
                 self.waiting.push(WaitingObject {
                     key: object.desired.key.clone(),
                     former: object.desired.lifecycle.previous_key(&object.desired.key),
+                    lifecycle: object.desired.lifecycle.clone(),
                     origin: object.desired.origin.clone(),
                     framework: Some(framework.to_owned()),
                     rejection: Some(rejection.clone()),

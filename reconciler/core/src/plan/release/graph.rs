@@ -9,6 +9,7 @@ use std::collections::BTreeMap;
 use kelson_model::lifecycle::{Condition, Lifecycle};
 use kelson_model::object::{Health, ObjectKey};
 
+use super::unfinished::is_in_release;
 use crate::manifest::{FRAMEWORK, LoadedCommit};
 use crate::observed::{Observed, ObservedObject};
 use crate::order::{Rank, WavePhase};
@@ -98,8 +99,10 @@ pub(super) struct GraphNode<'a> {
     pub(super) missing_peer: Option<(usize, Option<String>)>,
     /// A Route that must leave it before its change is applied.
     pub(super) serves_route: Option<usize>,
-    /// Whether it is unhealthy for a reason other than a release, and so blocks no later wave.
-    pub(super) has_unrelated_failure: bool,
+    /// Whether the release changes it. Otherwise it blocks no later wave.
+    pub(super) is_in_release: bool,
+    /// Whether an earlier step needs it, so that it does not wait for lower ranks.
+    pub(super) skips_order: bool,
 }
 
 impl GraphNode<'_> {
@@ -186,7 +189,11 @@ impl<'a> ReleaseGraph<'a> {
             }
         }
         for node in &mut graph.all {
-            node.has_unrelated_failure = has_unrelated_failure(node, context);
+            if let (ObjectState::Current(_) | ObjectState::RolledBack, Some(live)) =
+                (node.state, node.live)
+            {
+                node.is_in_release = is_in_release(live, context);
+            }
         }
         for (key, delay) in &loaded.delayed {
             if let Some(node) = graph.get_mut(key).filter(|it| it.state.is_pending()) {
@@ -245,7 +252,8 @@ impl<'a> ReleaseGraph<'a> {
                 new_backend: None,
                 missing_peer: None,
                 serves_route: None,
-                has_unrelated_failure: false,
+                is_in_release: true,
+                skips_order: false,
             });
             self.all.len() - 1
         })
@@ -257,11 +265,20 @@ impl<'a> ReleaseGraph<'a> {
         let validated = keys.filter_map(|key| Some(&loaded.object(key)?.desired));
         let validated =
             validated.map(|object| (&object.key, Rank::from_lifecycle(&object.lifecycle)));
-        // The wave of an object that is not yet validated is unknown. It cannot precede its
-        // framework, and must not block it.
+        // An object that is not yet validated cannot precede a framework that sets its own wave.
         let waves = (loaded.frameworks.iter()).map(|it| it.desired.lifecycle.wave);
-        let rank = Rank::Wave(waves.max().unwrap_or(0), WavePhase::Objects);
-        let waiting = loaded.waiting.iter().map(|waiting| (&waiting.key, rank));
+        let floor = waves.filter(|wave| *wave != 0).max();
+        let floor = floor.map(|wave| Rank::Wave(wave, WavePhase::Objects));
+        let waiting = loaded.waiting.iter().map(|waiting| {
+            let own = Rank::from_lifecycle(&waiting.lifecycle);
+            (&waiting.key, floor.map_or(own, |floor| floor.max(own)))
+        });
+        // Nor may it block the other frameworks, so they move up to its rank.
+        let first = waiting.clone().map(|(_, rank)| rank).min();
+        let validated = validated.map(|(key, rank)| match first {
+            Some(first) if key.kind == FRAMEWORK => (key, rank.min(first)),
+            Some(_) | None => (key, rank),
+        });
         for (key, rank) in validated.chain(waiting) {
             let live = observed.get(key);
             let state = live.map_or(ObjectState::Missing, ObjectState::from_observed);
@@ -332,23 +349,6 @@ impl<'a> ReleaseGraph<'a> {
             .map(|dependency| (self.include(dependency.key(by), observed), dependency.until));
         named.collect()
     }
-}
-
-/// Whether an unhealthy object had finished its release before this revision. Being unchanged is
-/// not enough, or any commit would release the waves behind a failed rollout. Other kinds do not
-/// record a completed rollout: a Stateful's good generation is merely the one that it has accepted.
-fn has_unrelated_failure(node: &GraphNode<'_>, context: PlanContext<'_>) -> bool {
-    let (ObjectState::Current(health), Some(live)) = (node.state, node.live) else {
-        return false;
-    };
-    let was_released = match live.key.kind.as_str() {
-        "Service" => live.good_generation == live.generation,
-        "CronJob" => health == Health::Degraded,
-        _ => false,
-    };
-    was_released
-        && !matches!(health, Health::Healthy | Health::Suspended)
-        && live.revision.as_ref() != context.revision
 }
 
 /// Whether a step applies a commit's change, as opposed to a position update or a drift correction.

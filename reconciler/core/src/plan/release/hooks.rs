@@ -24,7 +24,7 @@ use crate::plan::transfer::is_orphan;
 /// The lifecycle and owner fields. Changing only these does not rerun a hook.
 const NON_TRIGGERING_FIELDS: [&str; 2] = ["/metadata/lifecycle", "/status/source"];
 
-/// Objects that a plan stages in a different form than their manifests: hooks and reverted renames.
+/// Objects that a plan stages in a different form than their manifests.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Stamps {
     /// The object to stage for a step instead of its manifest.
@@ -32,6 +32,8 @@ pub struct Stamps {
     /// Due hooks that cannot run yet. Their stamps are removed, so that they stay due if the source
     /// returns to the state for which they last ran.
     pub(in crate::plan) marked_due: Vec<DesiredObject>,
+    /// Deferred objects in their accepted form, with the permissions that earlier steps need.
+    pub(in crate::plan) widened: Vec<DesiredObject>,
 }
 
 /// The due hooks and the digest that they will run for.

@@ -1,11 +1,12 @@
 //! Orders a release: decides which steps of a plan can run now and what the others wait for.
 //!
 //! *Flow*: `hooks` adds a step for each due hook, `graph` collects the state and dependencies of
-//! each object, `backends` adds those of Routes, `waits` finds what each step waits for, `chain`
-//! explains it, and `partition` splits the plan into immediate and deferred steps.
+//! each object, `backends` adds those of Routes, `waits` finds what each step waits for,
+//! `prerequisites` advances what the first steps need, `chain` explains each wait, and `partition`
+//! splits the plan into immediate and deferred steps. `unfinished` tracks what the release changed.
 //!
 //! *Guarantees*: pure and stateless, since everything follows from the revision and the kernel's
-//! objects. Near-linear, and without recursion. If every object becomes healthy and the windows are
+//! rows. Near-linear, and without recursion. If every object becomes healthy and the windows are
 //! open, repeated planning applies every step, except the deletion of a remaining object's
 //! dependency.
 //!
@@ -20,7 +21,10 @@ mod hooks;
 mod ingress_policy;
 mod partition;
 mod policy_peers;
+mod prerequisites;
+mod unfinished;
 mod waits;
+mod widening;
 
 pub use hooks::Stamps;
 pub(super) use hooks::object_digest;

@@ -1,5 +1,7 @@
 //! Splits a plan into the steps that can run now and the deferred ones.
 
+use std::collections::BTreeSet;
+
 use kelson_model::object::ObjectKey;
 use kelson_model::reason::HoldReason;
 use kelson_model::source::Held;
@@ -8,11 +10,11 @@ use super::backends::{self, Switch};
 use super::chain::Chains;
 use super::graph::ReleaseGraph;
 use super::waits::{Wait, Waits};
-use super::{confirmation, hooks, policy_peers};
+use super::{confirmation, hooks, policy_peers, prerequisites, unfinished};
 use crate::manifest::LoadedCommit;
 use crate::order::{Rank, is_ordered};
 use crate::plan::comparison::Comparison;
-use crate::plan::model::{Plan, PlanContext, SkipReason, StepKind, is_owned_by, line};
+use crate::plan::model::{Plan, PlanContext, SkipReason, is_owned_by, line};
 
 /// Keeps in a plan only the steps that can run now. The others move to [`Plan::later`], each with a
 /// report line, and due hooks get steps. Call it once, after
@@ -26,6 +28,7 @@ pub fn release(
     // The last objects of an ordered deletion may have no ordering fields, so this precedes the
     // early return.
     confirmation::continue_confirmed(&mut plan, context);
+    plan.unfinished = Some(Vec::new());
     let mut terminating = context.terminating.iter();
     let switches = context
         .kinds
@@ -50,6 +53,7 @@ pub fn release(
     if plan.has_changes() {
         defer_steps(&mut plan, &switches, missing, loaded, compared, context);
     }
+    unfinished::record(&mut plan, loaded, compared, context);
     hooks::stamp(&mut plan, due.as_ref(), loaded, compared, context);
     confirmation::keep_for_later(&mut plan, context);
     plan
@@ -75,7 +79,21 @@ fn defer_steps(
     }
     // A blocked plan shows the order in which it would be applied.
     let closed = context.controls.closed.filter(|_| !plan.is_blocked);
-    let waits = Waits::new(&graph, closed.is_some(), context.controls.is_atomic);
+    let find_waits =
+        |graph: &ReleaseGraph<'_>| Waits::new(graph, closed.is_some(), context.controls.is_atomic);
+    if let Some(kinds) = context.kinds {
+        prerequisites::order_routes(&mut graph, loaded, kinds);
+    }
+    let mut waits = find_waits(&graph);
+    if let Some(kinds) = context.kinds.filter(|_| closed.is_none()) {
+        let objects = (loaded, &compared.observed);
+        if prerequisites::advance_objects(&mut graph, &waits, &steps, objects, kinds) {
+            waits = find_waits(&graph);
+        }
+        plan.stamps.widened =
+            prerequisites::early_permissions(&graph, &waits, loaded, context, kinds);
+    }
+    let widened = BTreeSet::from_iter(plan.stamps.widened.iter().map(|it| it.key.clone()));
     let chains = Chains::new(&graph, &waits);
     let mut later = Vec::new();
     let mut lines = Vec::new();
@@ -99,11 +117,11 @@ fn defer_steps(
                 if rank != Some(Rank::OnFailure) && !matches!(wait, Wait::NeededBy(_)) {
                     frozen.push(step.object.clone());
                 }
-                lines.push(line(
-                    &step.object,
-                    SkipReason::WaitsForOthers,
-                    chains.explain(at),
-                ));
+                let mut message = chains.explain(at);
+                if widened.contains(&step.object) {
+                    message.push_str("; its new rules and limits for earlier steps apply first");
+                }
+                lines.push(line(&step.object, SkipReason::WaitsForOthers, message));
                 if let Some(cause) = chains.cause(at) {
                     plan.causes.insert(step.object.clone(), cause);
                 }
@@ -111,13 +129,6 @@ fn defer_steps(
                 later.push((waits.order(at), step));
             }
         }
-    }
-    if !later.is_empty() {
-        // Recording a new position would make the object part of this revision, and so a blocker.
-        plan.steps.retain(|step| {
-            let node = graph.find(&step.object).and_then(|at| graph.get(at));
-            step.kind != StepKind::Move || !node.is_some_and(|it| it.has_unrelated_failure)
-        });
     }
     later.sort_by_key(|(order, _)| *order);
     let mut last = None;

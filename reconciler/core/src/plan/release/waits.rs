@@ -203,7 +203,7 @@ impl<'a> Blockers<'a> {
             Rank::OnFailure => return,
         }
         keep(self.ranks.entry(rank).or_insert(at));
-        if !node.has_unrelated_failure {
+        if node.is_in_release {
             keep(self.gates.entry(rank).or_insert(at));
         }
     }
@@ -212,7 +212,7 @@ impl<'a> Blockers<'a> {
         if node.delay.is_some() {
             return Some(Wait::Download);
         }
-        let rank = node.rank.filter(|rank| *rank != Rank::OnFailure);
+        let rank = (node.rank).filter(|rank| *rank != Rank::OnFailure && !node.skips_order);
         let lower = rank.and_then(|rank| match rank {
             Rank::Wave(..) => self.gates.range(..rank).next_back(),
             Rank::After(_) | Rank::OnFailure => self.ranks.range(..rank).next_back(),
