@@ -9,36 +9,37 @@ use super::annotations::{escape_data, escape_property, github, locations, messag
 use super::escape::sanitize_json;
 use super::format::Output;
 
-/// Renders a plan in one of these formats; `None` for any other.
-pub(crate) fn render_review(output: Output, review: Review<'_>) -> Option<String> {
+/// Renders the plans of one commit in one of these formats; `None` for any other.
+pub(crate) fn render_review(output: Output, reviews: &[Review<'_>]) -> Option<String> {
     match output {
-        Output::Markdown => Some(markdown(review)),
-        Output::Sarif => Some(sanitize_json(format!("{:#}\n", log(review)))),
-        Output::Github => Some(commands(review)),
+        Output::Markdown => Some(markdown(reviews)),
+        Output::Sarif => Some(sanitize_json(format!("{:#}\n", log(reviews)))),
+        Output::Github => Some(commands(reviews)),
         Output::Table | Output::Json | Output::Yaml | Output::Wide => None,
     }
 }
 
-/// The plan's diagnostics, in the shape that `validate` reports.
-fn diagnostics(review: Review<'_>) -> Validation {
+/// The diagnostics of the plans, in the shape that `validate` reports.
+fn diagnostics(reviews: &[Review<'_>]) -> Validation {
     Validation {
         api_version: API_VERSION.to_owned(),
         kind: "Validation".to_owned(),
-        valid: review.errors.is_empty(),
+        valid: reviews.iter().all(|it| it.errors.is_empty()),
         files: 0,
         objects: 0,
-        errors: review.errors.to_vec(),
-        warnings: review.warnings.to_vec(),
+        errors: reviews.iter().flat_map(|it| it.errors).cloned().collect(),
+        warnings: reviews.iter().flat_map(|it| it.warnings).cloned().collect(),
     }
 }
 
-fn log(review: Review<'_>) -> Value {
-    let mut log = sarif(&diagnostics(review));
+fn log(reviews: &[Review<'_>]) -> Value {
+    let mut log = sarif(&diagnostics(reviews));
     if let Some(name) = log.pointer_mut("/runs/0/tool/driver/name") {
         *name = json!("kelson plan");
     }
     if let Some(Value::Array(results)) = log.pointer_mut("/runs/0/results") {
-        results.extend(plan_annotations(review).iter().map(result));
+        let annotations = reviews.iter().copied().flat_map(plan_annotations);
+        results.extend(annotations.map(|it| result(&it)));
     }
     log
 }
@@ -54,11 +55,16 @@ fn result(remark: &PlanAnnotation<'_>) -> Value {
     })
 }
 
-fn commands(review: Review<'_>) -> String {
-    let (verdict, summary) = (escape_property(&review.verdict()), summary(review.plan));
+fn commands(reviews: &[Review<'_>]) -> String {
+    let verdict = escape_property(&Review::verdict(reviews));
+    let summaries = reviews.iter().map(|it| match reviews {
+        [_] => summary(it.plan),
+        _ => format!("{}: {}", it.source, summary(it.plan)),
+    });
+    let summary = escape_data(&Vec::from_iter(summaries).join("\n"));
     let mut text = format!("::notice title={verdict}::{summary}\n");
-    text.push_str(&github(&diagnostics(review)));
-    for remark in plan_annotations(review) {
+    text.push_str(&github(&diagnostics(reviews)));
+    for remark in reviews.iter().copied().flat_map(plan_annotations) {
         let level = if remark.is_warning {
             "warning"
         } else {
@@ -102,7 +108,7 @@ mod tests {
             preview: None,
             texts: &FileContents::new(),
         };
-        render_review(output, review).unwrap()
+        render_review(output, &[review]).unwrap()
     }
 
     #[test]

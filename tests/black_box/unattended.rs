@@ -260,6 +260,13 @@ fn a_plan_goes_by_the_declarations_of_its_files(repo: &TestRepo, clone: &Cli) {
         let spec = format!("overlay: {overlay}, after: staging");
         write("env-prod", manifest("Environment", "prod", &spec));
     };
+    let base = repo.path().join(file("base/web"));
+    let web = std::fs::read_to_string(&base).unwrap();
+    std::fs::remove_file(base).unwrap();
+    let deleted = ["- Service staging/web", "- Service prod/web"];
+    says(&["plan"], &deleted);
+    says(&["plan", "-o", "markdown"], &deleted);
+    write("base/web", web);
     let removes = "it removes Service prod/web";
     prod("staging");
     says(&["plan"], &[removes]);
@@ -275,4 +282,5 @@ fn a_plan_goes_by_the_declarations_of_its_files(repo: &TestRepo, clone: &Cli) {
     says(&["plan", "--env", "prod"], &["there is no Overlay qa"]);
     write("env-qa", manifest("Environment", "qa", "overlay: qa"));
     says(&["plan", "--env", "qa"], &["+ Service qa/web"]);
+    says(&["plan"], &["Environment/qa:", "+ Service qa/web"]);
 }

@@ -17,6 +17,7 @@ fn note(plan: Plan, preview: Option<Preview>) -> Option<String> {
         source: "dev".to_owned(),
         api_version: String::new(),
         kind: String::new(),
+        applied: None,
         revision: None,
         changes: true,
         summary: String::new(),
@@ -24,6 +25,7 @@ fn note(plan: Plan, preview: Option<Preview>) -> Option<String> {
         warnings: Vec::new(),
         plan,
         preview,
+        environments: Vec::new(),
     };
     unchecked_capacity(&report, &[db()])
 }

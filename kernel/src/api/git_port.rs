@@ -36,8 +36,8 @@ pub trait GitPort: PackagePort {
     /// Compares two revisions. `from` defaults to the parent of `to`.
     fn diff(&self, call: GitCall, from: Option<String>, to: String) -> GitFuture<'_, RevisionDiff>;
 
-    /// Plans a revision against the cluster.
-    fn plan(&self, call: GitCall, revision: String) -> GitFuture<'_, RevisionPlan>;
+    /// Plans a revision against the cluster: unless `is_alone`, for every source that gets it.
+    fn plan(&self, call: GitCall, revision: String, is_alone: bool) -> GitFuture<'_, RevisionPlan>;
 }
 
 /// The port of a running API, if it has one.
@@ -45,6 +45,12 @@ pub type Repositories = Option<Arc<dyn GitPort>>;
 
 /// An error response.
 pub struct GitError(pub(super) HttpError);
+
+impl std::fmt::Display for GitError {
+    fn fmt(&self, out: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        out.write_str(self.0.message())
+    }
+}
 
 impl GitError {
     /// The source or revision does not exist.
@@ -79,6 +85,17 @@ pub struct GitCall {
 }
 
 impl GitCall {
+    /// The same request for another source, which the planned commit may be the first to declare.
+    #[must_use]
+    pub fn for_source(&self, source: String) -> Self {
+        Self {
+            kernel: self.kernel.clone(),
+            source,
+            who: self.who.clone(),
+            slot: Arc::clone(&self.slot),
+        }
+    }
+
     /// Runs blocking work at low priority. The work keeps the request's slot if the client leaves.
     ///
     /// # Errors

@@ -40,6 +40,10 @@ impl HttpError {
         )
     }
 
+    pub(super) fn message(&self) -> &str {
+        &self.1.message
+    }
+
     pub(super) fn from_refusal(status: StatusCode, refusal: Refusal) -> Self {
         Self(status, refusal)
     }

@@ -243,7 +243,7 @@ fn gitops() -> Vec<Route> {
             .to(handlers::git::diff)
             .on_leader(),
         get::<repository::RevisionPlan>("/v1/git/plan", "Plan a revision")
-            .query("source! revision!")
+            .query("source! revision! alone:boolean")
             .to(handlers::git::plan)
             .on_leader(),
         get::<report::DriftReport>("/v1/drift", "Get the drift report")

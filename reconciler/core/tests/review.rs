@@ -43,10 +43,10 @@ impl Case {
 
     fn is_told_as(&self, name: &str) {
         let revision = revision('b');
-        let found = markdown(Review {
+        let found = markdown(&[Review {
             revision: Some(&revision),
             ..self.review()
-        });
+        }]);
         let golden = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/comments");
         if std::env::var_os("KELSON_BLESS").is_some() {
             std::fs::write(golden.join(name), &found).unwrap();
@@ -178,7 +178,7 @@ fn cut_connections_and_unchecked_agents_are_in_the_verdict_and_the_comment() {
         preview: Some(preview),
         ..Case::default()
     };
-    let comment = markdown(case.review());
+    let comment = markdown(&[case.review()]);
     for part in [
         "2 connections would be cut, 1 warning",
         "- 2 connections from ingress to port 53/udp of db: why",
@@ -225,7 +225,7 @@ fn filled(count: usize, text: &str) -> Case {
 fn of_ten_thousand_objects_a_forge_is_given_what_it_takes_and_the_rest_is_counted() {
     for (count, text) in [(10_000, "web".to_owned()), (300, "日\u{202e}".repeat(300))] {
         let case = filled(count, &text);
-        let comment = markdown(case.review());
+        let comment = markdown(&[case.review()]);
         assert!((MAX_COMMENT / 2..=MAX_COMMENT).contains(&comment.len()));
         assert!(comment.contains("the one"), "a short section is whole");
         let waits = comment.split("\n#### ").nth(2).unwrap();
@@ -235,7 +235,7 @@ fn of_ten_thousand_objects_a_forge_is_given_what_it_takes_and_the_rest_is_counte
         assert_eq!(comment.matches("more are omitted").count(), 5);
         assert!(plan_annotations(case.review()).len() <= 1_000);
     }
-    assert!(markdown(filled(30, "web").review()).contains("<details>"));
+    assert!(markdown(&[filled(30, "web").review()]).contains("<details>"));
 }
 
 #[test]
@@ -247,10 +247,10 @@ fn what_others_have_written_never_leaves_its_block_nor_begins_a_line() {
         "` --> [EVIL](https://example.com)\u{2028}\u{85}\u{202e}\x1b[2J",
     ] {
         let case = filled(3, text);
-        let comment = markdown(Review {
+        let comment = markdown(&[Review {
             source: &text.replace("EVIL", ""),
             ..case.review()
-        });
+        }]);
         let mut is_inside = false;
         for line in comment.split('\n').skip(1) {
             if line == "```diff" || line == "```" {
@@ -312,4 +312,24 @@ fn a_template_is_filled_once_and_one_with_a_slip_is_refused() {
     );
     assert!(check_template("${by").is_err());
     assert!(check_template(&"x".repeat(2_001)).is_err());
+}
+
+#[test]
+fn one_comment_covers_all_sources_within_its_size() {
+    let case = filled(300, "web");
+    let names = Vec::from_iter((0..65).map(|it| format!("Environment/{it}-{}", "x".repeat(400))));
+    let named = names.iter().map(|source| Review {
+        source,
+        ..case.review()
+    });
+    let reviews = Vec::from_iter(named);
+    for count in [2, reviews.len()] {
+        let comment = markdown(&reviews[..count]);
+        assert!(comment.len() <= MAX_COMMENT, "{}", comment.len());
+        assert_eq!(comment.matches("\n- `Environment/").count(), count);
+        assert_eq!(
+            comment.matches("\n### `Environment/").count(),
+            count.min(10)
+        );
+    }
 }

@@ -16,9 +16,10 @@ use kelson_reconciler::browse::{BrowseError, Repository, revision_plan};
 use kelson_reconciler::client::{GrpcKernel, RowKind};
 use kelson_reconciler::source::{ManifestLocation, ManifestSource, SourceError};
 use kelson_reconciler::{
-    Components, Draft, ManifestChecker, Mirror, PlanOptions, Planner, Problem, ReconcilerConfig,
-    Resolutions, read_rows,
+    Components, Draft, ManifestChecker, Mirror, PlanOptions, PlanReport, Planner, Problem,
+    ReconcilerConfig, Resolutions, read_rows,
 };
+use kelson_reconciler_core::render::FileContents;
 use kelson_trust::Dialer;
 
 use crate::declared_sources::{declarations, remote_directories};
@@ -54,7 +55,7 @@ impl MemberRepositories {
         let built_in = cluster.frameworks().filter(|it| it.built_in).cloned();
         let components = Arc::new(ActiveComponents(call.kernel.clone()));
         Arc::new(DryRun {
-            checker: ManifestChecker::new(components, built_in.collect()),
+            checker: Arc::new(ManifestChecker::new(components, built_in.collect())),
             cluster,
             location,
             now: call.kernel.wall(),
@@ -97,7 +98,7 @@ impl GitPort for MemberRepositories {
         })
     }
 
-    fn plan(&self, call: GitCall, revision: String) -> GitFuture<'_, RevisionPlan> {
+    fn plan(&self, call: GitCall, revision: String, is_alone: bool) -> GitFuture<'_, RevisionPlan> {
         Box::pin(async move {
             let repository = self.open(&call).await?;
             let commit = repository
@@ -105,16 +106,22 @@ impl GitPort for MemberRepositories {
                 .await
                 .map_err(failure)?;
             let run = self.dry_run(&call, repository.location(&commit)).await;
-            let mut draft = run.draft(&call, None).await?;
-            draft.backups = Some(call.kernel.state().backup_statuses().cloned().collect());
-            let preview = run.preview(&call, &draft).await?;
-            let namespaces = call.namespaces();
-            let plan = call.compute(move || {
-                let (texts, applied) = (run.planner().texts(&draft), draft.record.applied.clone());
-                let report = run.planner().report(draft, preview, &namespaces);
-                report.map(|it| revision_plan(it, &texts, commit, applied))
-            });
-            plan.await?.map_err(failure)
+            let draft = run.draft(&call, None).await?;
+            let planning = Arc::clone(&run);
+            let related = call.compute(move || (planning.planner().related_sources(&draft), draft));
+            let (related, draft) = related.await?;
+            let (mut report, mut texts) = run.complete(&call, draft).await?;
+            for (source, location) in related.into_iter().filter(|_| !is_alone) {
+                let (call, run) = (call.for_source(source), run.at(location));
+                let other = async { run.complete(&call, run.draft(&call, None).await?).await };
+                let other = other.await.map(|(report, more)| {
+                    texts.extend(more);
+                    report
+                });
+                report.include(&call.source, other.map_err(|error| error.to_string()));
+            }
+            call.compute(move || revision_plan(report, &texts, commit))
+                .await
         })
     }
 }
@@ -123,7 +130,7 @@ impl GitPort for MemberRepositories {
 pub(super) struct DryRun {
     cluster: Mirror,
     location: ManifestLocation,
-    checker: ManifestChecker,
+    checker: Arc<ManifestChecker>,
     now: WallTime,
 }
 
@@ -137,6 +144,33 @@ impl DryRun {
             compare_options: kelson_package_manager::immutable_options,
             now: self.now,
         }
+    }
+
+    /// The same for other manifests.
+    fn at(&self, location: ManifestLocation) -> Arc<Self> {
+        Arc::new(Self {
+            cluster: self.cluster.clone(),
+            location,
+            checker: Arc::clone(&self.checker),
+            now: self.now,
+        })
+    }
+
+    /// Adds the preview to a draft. Also returns the contents of the files that change.
+    async fn complete(
+        self: &Arc<Self>,
+        call: &GitCall,
+        mut draft: Draft,
+    ) -> Result<(PlanReport, FileContents), GitError> {
+        draft.backups = Some(call.kernel.state().backup_statuses().cloned().collect());
+        let preview = self.preview(call, &draft).await?;
+        let (run, namespaces) = (Arc::clone(self), call.namespaces());
+        let report = call.compute(move || {
+            let texts = run.planner().texts(&draft);
+            let report = run.planner().report(draft, preview, &namespaces);
+            report.map(|it| (it, texts))
+        });
+        report.await?.map_err(failure)
     }
 
     pub(super) async fn preview(

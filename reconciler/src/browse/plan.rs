@@ -2,7 +2,6 @@
 
 use std::collections::BTreeMap;
 
-use kelson_model::id::Revision;
 use kelson_model::repository::{
     Commit, PlannedChange, PlannedField, PlannedOperation, RevisionPlan, TextChange,
 };
@@ -14,14 +13,25 @@ use serde_json::Value;
 use super::budget::{Budget, MAX_TEXT_BYTES};
 use crate::dry_run::report::PlanReport;
 
-/// Describes the plan of `commit` for a source that is at `applied`. The kernel adds the agents.
-pub fn revision_plan(
+/// Describes the plan of `commit`. All of its sources share one size limit. The kernel adds the
+/// agents.
+pub fn revision_plan(mut report: PlanReport, texts: &FileContents, commit: Commit) -> RevisionPlan {
+    let mut budget = Budget::default();
+    let others = std::mem::take(&mut report.environments);
+    let mut plan = describe(report, texts, commit, &mut budget);
+    for other in others {
+        let other = describe(other, texts, plan.commit.clone(), &mut budget);
+        plan.environments.push(other);
+    }
+    plan
+}
+
+fn describe(
     report: PlanReport,
     texts: &FileContents,
     commit: Commit,
-    applied: Option<Revision>,
+    budget: &mut Budget,
 ) -> RevisionPlan {
-    let mut budget = Budget::default();
     let changes = report.plan.all_steps().filter_map(|step| {
         let operation = match step.kind {
             StepKind::Create => PlannedOperation::Create,
@@ -49,14 +59,14 @@ pub fn revision_plan(
     RevisionPlan {
         source: report.source,
         commit,
-        applied,
+        applied: report.applied,
         summary: report.summary,
         errors: report.errors,
         warnings: report.warnings,
         holds: report.plan.holds,
         changes,
         kept,
-        omitted: budget.omitted,
+        omitted: std::mem::take(&mut budget.omitted),
         preview: report.preview,
         task_agents: BTreeMap::new(),
         agent_names: BTreeMap::new(),

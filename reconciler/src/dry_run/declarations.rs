@@ -2,6 +2,8 @@
 //! object of the source that contains its manifest. It takes effect as soon as that source applies
 //! it, at whichever commit the declared source is, without waiting for a promotion.
 
+use std::collections::BTreeSet;
+
 use kelson_model::code::Code;
 use kelson_model::declared::{self, declares_source};
 use kelson_model::object::DesiredObject;
@@ -11,7 +13,7 @@ use kelson_reconciler_core::observed::ObservedObject;
 use kelson_reconciler_core::plan::{Plan, SkipReason, StepKind, is_owned_by};
 use kelson_reconciler_core::render::summary;
 
-use super::planner::Planner;
+use super::planner::{Draft, Planner};
 use super::source_name::resolve_source;
 use crate::dry_run::framework_changes::PredictedSource;
 use crate::dry_run::offline::plan_source;
@@ -22,6 +24,9 @@ use crate::source::{ManifestLocation, SourceError, open_repository};
 
 /// Maximum number of objects listed in a warning.
 const MAX_LISTED: usize = 5;
+
+/// Maximum number of other sources in one plan. A cluster cannot have more.
+const MAX_RELATED: usize = 64;
 
 /// The planned source, as the planned files declare it.
 pub(super) struct PlannedDeclaration {
@@ -66,6 +71,34 @@ fn warning(message: String, hint: &str) -> Fault {
 }
 
 impl Planner<'_> {
+    /// The other sources that get the planned commit, each with the location of its manifests. They
+    /// include the Environments that the commit declares.
+    pub fn related_sources(&self, draft: &Draft) -> Vec<(String, ManifestLocation)> {
+        let own = &draft.record;
+        let existing = self.live.sources().filter(|it| {
+            let is_visible = |_| {
+                self.live
+                    .objects()
+                    .values()
+                    .any(|row| is_owned_by(row, &it.name))
+            };
+            it.name != own.name && self.shares_commits(own, it) && self.scope.is_none_or(is_visible)
+        });
+        let mut names = BTreeSet::from_iter(existing.map(|it| it.name.clone()));
+        let rows = self.rows_after(&own.name, &draft.desired.loaded);
+        let repository = rows.repository(&own.name);
+        let added = declarations(&draft.desired.loaded).map(|it| declared::source_name(&it.key));
+        let is_new = |it: &String| self.live.source(it).is_none() && self.scope.is_none();
+        names.extend(added.filter(|it| is_new(it) && rows.repository(it) == repository));
+        let located = names.into_iter().take(MAX_RELATED).map(|name| {
+            let mut location = self.location.clone();
+            let is_elsewhere = rows.repository(&name) != repository;
+            location.path.take_if(|_| is_elsewhere);
+            (name, location)
+        });
+        located.collect()
+    }
+
     /// The declaration of an existing source in these files, or `None` if it is declared elsewhere.
     pub(super) fn existing_declaration(&self, record: &SourceRecord) -> Option<PlannedDeclaration> {
         let key = declared::source_key(&record.name)?;

@@ -34,9 +34,12 @@ pub struct PlanReport {
     pub kind: String,
     /// The planned source.
     pub source: String,
+    /// That source's applied revision.
+    #[serde(skip)]
+    pub applied: Option<Revision>,
     /// The planned commit; `None` for a working tree.
     pub revision: Option<Revision>,
-    /// Whether anything would change or is blocked.
+    /// Whether anything would change or is blocked, here or in `environments`.
     pub changes: bool,
     /// The plan in one line.
     pub summary: String,
@@ -49,13 +52,47 @@ pub struct PlanReport {
     pub plan: Plan,
     /// The tasks that would start and stop.
     pub preview: Option<Preview>,
+    /// The plans of the other environments and sources that would change, or have errors.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub environments: Vec<PlanReport>,
 }
 
 impl PlanReport {
+    /// This plan, then those of the other sources.
+    pub fn all(&self) -> impl Iterator<Item = &Self> {
+        std::iter::once(self).chain(&self.environments)
+    }
+
+    /// Adds the plan of [another source](Planner::related_sources) if it has anything to show, or
+    /// warns that there is none. The diagnostics of a shared base appear once.
+    pub fn include(&mut self, source: &str, plan: Result<Self, String>) {
+        let mut plan = match plan {
+            Ok(plan) => plan,
+            Err(why) => {
+                let message = format!("{source} gets this commit, but cannot be planned: {why}");
+                let hint = format!("see `kelson plan --source {source}`");
+                let warning = Fault::for_file(Code::SuspiciousValue, "", message, hint);
+                return self.warnings.push(warning);
+            }
+        };
+        let is_new = |fault: &Fault| {
+            let mut known = self
+                .all()
+                .flat_map(|it| it.errors.iter().chain(&it.warnings));
+            !known.any(|it| it == fault)
+        };
+        plan.errors.retain(is_new);
+        plan.warnings.retain(is_new);
+        if plan.changes || !plan.errors.is_empty() {
+            self.changes |= plan.changes;
+            self.environments.push(plan);
+        }
+    }
+
     /// The input for a merge request comment or annotations.
-    pub fn review<'a>(&'a self, source: &'a str, texts: &'a FileContents) -> Review<'a> {
+    pub fn review<'a>(&'a self, texts: &'a FileContents) -> Review<'a> {
         Review {
-            source,
+            source: &self.source,
             revision: self.revision.as_ref(),
             errors: &self.errors,
             warnings: &self.warnings,
@@ -143,17 +180,12 @@ impl Planner<'_> {
         }
         let deployed = &desired.loaded.deployed_overlays;
         if draft.is_default && !desired.loaded.overlays.is_subset(deployed) {
-            // Changes to bases and overlays are not part of this source's plan.
+            // An overlay is validated even if no Environment uses it yet.
             let (all, _) = self.checker.check_all(draft.files.as_ref())?;
             let is_of_overlay =
                 |it: &Fault| it.code != Code::UnknownKind && !checked.errors.contains(it);
             let more: Vec<Fault> = all.errors.into_iter().filter(is_of_overlay).collect();
             checked.errors.extend(more);
-            let message = format!("this plan covers only {}, not its overlays", record.name);
-            let hint = "`kelson plan --env NAME` shows what would change in an environment";
-            checked
-                .warnings
-                .push(Fault::for_file(Code::SuspiciousValue, "", message, hint));
         }
         let is_blocking = |it: &&Override| matches!(it.order, Order::Pin(_) | Order::Suspend(None));
         for by in record.active_overrides(self.now).filter(is_blocking) {
@@ -176,6 +208,7 @@ impl Planner<'_> {
             api_version: API_VERSION.to_owned(),
             kind: "Plan".to_owned(),
             source: record.name,
+            applied: record.applied,
             revision: desired.revision.clone(),
             changes: plan.has_changes() || plan.is_blocked,
             summary: summary(&plan),
@@ -183,6 +216,7 @@ impl Planner<'_> {
             warnings: checked.warnings,
             plan,
             preview,
+            environments: Vec::new(),
         })
     }
 

@@ -41,8 +41,7 @@ sarif SARIF 2.1.0, and -o github GitHub Actions annotations."
 pub(crate) struct Plan {
     #[command(flatten)]
     place: ManifestFlags,
-    /// Target source or environment [default: the first that applied a commit of this repository,
-    /// or the only one]
+    /// Plan only this source or environment [default: all that read this repository and branch]
     #[arg(long, visible_alias = "env", value_name = "SOURCE")]
     source: Option<String>,
     /// Save the plan for `kelson apply`
@@ -91,8 +90,65 @@ pub(crate) async fn run(arguments: &Plan, context: &Context) -> Result<Exit> {
             "cannot check whether history was rewritten: {error}"
         ));
     }
+    warn_of_rolled_back(&draft);
+    if let Some(file) = &arguments.out {
+        let planned = (&arguments.place, draft.desired.revision.as_ref());
+        super::apply::save(file, &draft.plan, planned, &draft.record, &draft.mirror)?;
+    }
+    let is_alone =
+        options.source.is_some() || options.is_saved || planner.location.overlay.is_some();
+    let related = (!is_alone).then(|| planner.related_sources(&draft));
+    let upgrade_changes = draft.upgrade_changes(&live, client.cluster_version().await?);
+    let (mut report, mut texts) = complete(&planner, draft, &client, context).await?;
+    report.warnings.extend(upgrade_changes);
+    for (source, location) in related.iter().flatten() {
+        let planner = Planner {
+            location,
+            ..planner
+        };
+        let other = plan_related(&planner, source, &client, context).await;
+        let other = other.map(|(report, more)| {
+            texts.extend(more);
+            report
+        });
+        report.include(source, other.map_err(|error| error.to_string()));
+    }
+    let palette = context.palette();
+    let reviews = Vec::from_iter(report.all().map(|it| it.review(&texts)));
+    match render_review(context.common.output, &reviews) {
+        Some(text) => emit(&text)?,
+        None => print(context.format(), &report, |_| {
+            render(&report, &texts, palette)
+        })?,
+    }
+    let has_errors = report.all().any(|it| !it.errors.is_empty());
+    let has_failed = has_errors || (arguments.exit_code && report.changes);
+    Ok(if has_failed {
+        Exit::CheckFailed
+    } else {
+        Exit::Success
+    })
+}
+
+async fn plan_related(
+    planner: &Planner<'_>,
+    source: &str,
+    client: &Client,
+    context: &Context,
+) -> Result<(PlanReport, FileContents)> {
+    let options = PlanOptions {
+        source: Some(source),
+        ..PlanOptions::default()
+    };
+    let draft = draft(planner, None, options, client).await?;
+    warn_of_rolled_back(&draft);
+    complete(planner, draft, client, context).await
+}
+
+fn warn_of_rolled_back(draft: &Draft) {
     for step in draft.plan.all_steps().filter(|it| !it.is_drift) {
-        let is_rolled_back = (live.objects().get(&step.object)).is_some_and(|it| it.quarantined);
+        let is_rolled_back =
+            (draft.mirror.objects().get(&step.object)).is_some_and(|it| it.quarantined);
         if is_rolled_back && !step.fields.is_empty() {
             eprint_line(&format!(
                 "warning: {} is rolled back; a change to its spec also redeploys the rest of the \
@@ -101,28 +157,6 @@ pub(crate) async fn run(arguments: &Plan, context: &Context) -> Result<Exit> {
             ));
         }
     }
-    if let Some(file) = &arguments.out {
-        let planned = (&arguments.place, draft.desired.revision.as_ref());
-        super::apply::save(file, &draft.plan, planned, &draft.record, &draft.mirror)?;
-    }
-    let source = draft.record.name.clone();
-    let upgrade_changes = draft.upgrade_changes(&live, client.cluster_version().await?);
-    let (mut report, texts) = complete(&planner, draft, &client, context).await?;
-    report.warnings.extend(upgrade_changes);
-    let palette = context.palette();
-    let review = report.review(&source, &texts);
-    match render_review(context.common.output, review) {
-        Some(text) => emit(&text)?,
-        None => print(context.format(), &report, |_| {
-            render(&report, &texts, palette)
-        })?,
-    }
-    let has_failed = !report.errors.is_empty() || (arguments.exit_code && report.changes);
-    Ok(if has_failed {
-        Exit::CheckFailed
-    } else {
-        Exit::Success
-    })
 }
 
 /// Plans the manifests, or `files` in their place, with the tags of their images resolved.
@@ -303,6 +337,34 @@ pub(crate) fn now_wall() -> WallTime {
 }
 
 pub(crate) fn render(report: &PlanReport, texts: &FileContents, palette: Palette) -> String {
+    let mut text = details(report, texts, palette);
+    let mut summary = report.summary.clone();
+    if !report.environments.is_empty() {
+        text.clear();
+        let mut changed = Vec::new();
+        for one in report.all() {
+            let (source, details) = (sanitize(&one.source), details(one, texts, palette));
+            if !details.is_empty() {
+                let heading = palette.paint(Tint::Strong, &format!("{source}:"));
+                text.push_str(&format!("{heading}\n{details}\n"));
+            }
+            if one.plan.has_changes() || one.plan.is_blocked || !report.changes {
+                changed.push(format!("{source} ({})", one.summary));
+            }
+        }
+        summary = changed.join(", ");
+    }
+    let head = if report.changes {
+        palette.paint(Tint::Strong, "would change: ")
+    } else {
+        palette.paint(Tint::Good, "nothing would change: ")
+    };
+    text.push_str(&format!("{head}{summary}\n"));
+    text
+}
+
+/// The diagnostics, steps and placements of one source.
+fn details(report: &PlanReport, texts: &FileContents, palette: Palette) -> String {
     let mut text = String::new();
     for error in &report.errors {
         text.push_str(&render_diagnostic(error, palette));
@@ -323,12 +385,6 @@ pub(crate) fn render(report: &PlanReport, texts: &FileContents, palette: Palette
     if let Some(preview) = &report.preview {
         text.push_str(&preview_lines(preview, &report.plan, palette));
     }
-    let head = if report.changes {
-        palette.paint(Tint::Strong, "would change: ")
-    } else {
-        palette.paint(Tint::Good, "nothing would change: ")
-    };
-    text.push_str(&format!("{head}{}\n", report.summary));
     text
 }
 
@@ -427,6 +483,7 @@ mod tests {
             api_version: API_VERSION.to_owned(),
             kind: "Plan".to_owned(),
             source: "dev".to_owned(),
+            applied: None,
             revision: None,
             changes: false,
             summary: "as it is".to_owned(),
@@ -439,6 +496,7 @@ mod tests {
             )],
             plan,
             preview: None,
+            environments: Vec::new(),
         };
         let page = render(&report, &FileContents::new(), Palette::plain());
         let first = page.lines().next().unwrap();

@@ -35,7 +35,7 @@ export function ActionDialog({ action, onClose, onDone }: Props) {
   const { fields, request } = proposal.data ?? {};
   // The plan of a revision can reveal other namespaces.
   const planned = useIsClusterReader() ? proposal.data?.plan : undefined;
-  const plan = usePlan(planned);
+  const plan = usePlan(planned, { alone: true });
   const [skipsPlan, setSkipsPlan] = useState(false);
   const sending = useMutation({
     mutationFn: (submission: Submission) => submission.send(),

@@ -7,9 +7,15 @@ export type Plan = Schemas["RevisionPlan"];
 /** Options for a query whose result must not change while a user reviews it. */
 export const SNAPSHOT = { staleTime: "static", gcTime: 0, meta: { live: false } } as const;
 
-/** Plans a revision once. No other component shares the result, which may be out of date by then. */
-export function usePlan(target?: { source: string; revision: string }): UseQueryResult<Plan> {
-  const query = { source: target?.source ?? "", revision: target?.revision ?? "" };
+/**
+ * Plans a revision once, for every source that gets it unless `alone` is set. No other component
+ * shares the result, which may be out of date by then.
+ */
+export function usePlan(
+  target: { source: string; revision: string } | undefined,
+  { alone }: { alone: boolean },
+): UseQueryResult<Plan> {
+  const query = { source: target?.source ?? "", revision: target?.revision ?? "", alone };
   return useQuery({
     ...SNAPSHOT,
     queryKey: ["plan", useId(), query],

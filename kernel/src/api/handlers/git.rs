@@ -61,6 +61,9 @@ struct PlanQuery {
     source: String,
     /// A branch or commit hash.
     revision: String,
+    /// Whether to leave out the other sources that get the commit.
+    #[serde(default)]
+    alone: bool,
 }
 
 pub(crate) async fn branches(
@@ -123,10 +126,14 @@ pub(crate) async fn plan(
     Extension(who): Extension<Requester>,
     uri: Uri,
 ) -> HttpResult {
-    let PlanQuery { source, revision } = parse(&uri)?;
+    let PlanQuery {
+        source,
+        revision,
+        alone,
+    } = parse(&uri)?;
     super::frameworks::wait_for_built_ins(&kernel).await?;
     let plan = run(&kernel, &port, who, source, &RENDERINGS, |git, call| {
-        git.plan(call, revision)
+        git.plan(call, revision, alone)
     });
     let mut plan = plan.await?;
     add_agents(&mut plan, &kernel.state());
@@ -146,6 +153,9 @@ pub(crate) fn add_agents(plan: &mut RevisionPlan, state: &State) {
         Some((id.clone(), agent.description.name.clone()))
     });
     plan.agent_names = names.collect();
+    for other in &mut plan.environments {
+        add_agents(other, state);
+    }
 }
 
 pub(crate) fn parse<T: DeserializeOwned>(uri: &Uri) -> Result<T, HttpError> {

@@ -1,7 +1,7 @@
 //! Renders a review as a Markdown comment.
 //!
-//! *Guarantees*: the comment has at most [`MAX_COMMENT`] bytes. Every non-empty section appears and
-//! states how much it omits. Untrusted text appears only in code blocks, where a forge renders no
+//! *Guarantees*: the comment has at most [`MAX_COMMENT`] bytes. Every section states how much it
+//! omits. Untrusted text appears only in code blocks, where a forge renders no
 //! link, mention or HTML, and never at the start of a line, where it could close the block or act
 //! as a command such as GitLab's `/merge`.
 
@@ -19,6 +19,10 @@ const MAX_LINE: usize = 600;
 const MAX_ENTRY: usize = 100;
 /// Maximum length of a source's name, in characters.
 const MAX_NAME: usize = 400;
+/// The same where a comment has several sources.
+const MAX_LISTED_NAME: usize = 100;
+/// Maximum number of sources whose sections are shown.
+const MAX_DETAILED: usize = 10;
 /// Longer sections are collapsed.
 const MAX_EXPANDED_LINES: usize = 25;
 /// The delimiters of the marker line that identifies a comment.
@@ -30,30 +34,63 @@ pub fn marker_of(comment: &str) -> Option<&str> {
     (first.starts_with(MARKER.0) && first.ends_with(MARKER.1)).then_some(first)
 }
 
-/// The comment: a marker that names the source, the verdict, and the sections.
-pub fn markdown(review: Review<'_>) -> String {
-    let is_plain = |c: char| c.is_ascii_alphanumeric() || "/._-".contains(c);
-    let source = review.source.chars().take(MAX_NAME);
-    let source: String = source.map(|c| if is_plain(c) { c } else { '_' }).collect();
-    let what = match review.revision {
+/// The comment on the plans of one commit: a marker that names the first source, the verdict, and
+/// the sections of each source.
+pub fn markdown(reviews: &[Review<'_>]) -> String {
+    let Some(first) = reviews.first() else {
+        return String::new();
+    };
+    let what = match first.revision {
         Some(revision) => format!("`{}`", revision.short()),
         None => "a working tree".to_owned(),
     };
-    let ((open, close), verdict) = (MARKER, review.verdict());
-    let mut text = format!(
-        "{open}plan {source}{close}\n### {verdict}\n\nKelson's plan of {what} for `{source}`: {}.\n",
-        summary(review.plan)
-    );
-    let blocks: Vec<Block> = sections(review)
-        .into_iter()
-        .map(Block::from_section)
-        .collect();
-    let budget = MAX_COMMENT.saturating_sub(text.len() + blocks.len() * SECTION_OVERHEAD);
-    let max_bytes = fair_share(blocks.iter().map(Block::size).collect(), budget);
-    for block in &blocks {
-        text.push_str(&block.render(max_bytes));
+    let ((open, close), verdict) = (MARKER, Review::verdict(reviews));
+    let source = plain(first.source, MAX_NAME);
+    let mut text = format!("{open}plan {source}{close}\n### {verdict}\n\n");
+    if let [_] = reviews {
+        let summary = summary(first.plan);
+        text.push_str(&format!(
+            "Kelson's plan of {what} for `{source}`: {summary}.\n"
+        ));
+    } else {
+        text.push_str(&format!("Kelson's plan of {what}:\n\n"));
+        for review in reviews {
+            let source = plain(review.source, MAX_LISTED_NAME);
+            text.push_str(&format!("- `{source}`: {}\n", summary(review.plan)));
+        }
+    }
+    if reviews.len() > MAX_DETAILED {
+        text.push_str(&format!(
+            "\n**Only the first {MAX_DETAILED} have details**; `kelson plan` shows all.\n"
+        ));
+    }
+    let detailed = reviews.iter().take(MAX_DETAILED).map(|review| {
+        let blocks = Vec::from_iter(sections(*review).into_iter().map(Block::from_section));
+        let heading = match reviews.len() > 1 && !blocks.is_empty() {
+            true => format!("\n### `{}`\n", plain(review.source, MAX_LISTED_NAME)),
+            false => String::new(),
+        };
+        (heading, blocks)
+    });
+    let detailed: Vec<(String, Vec<Block>)> = detailed.collect();
+    let overhead = detailed
+        .iter()
+        .map(|(heading, blocks)| heading.len() + blocks.len() * SECTION_OVERHEAD);
+    let budget = MAX_COMMENT.saturating_sub(text.len() + overhead.sum::<usize>());
+    let sizes = detailed.iter().flat_map(|(_, it)| it).map(Block::size);
+    let max_bytes = fair_share(sizes.collect(), budget);
+    for (heading, blocks) in &detailed {
+        text.push_str(heading);
+        text.extend(blocks.iter().map(|it| it.render(max_bytes)));
     }
     text
+}
+
+/// The start of a source's name, without characters that Markdown or HTML interpret in code.
+fn plain(source: &str, max: usize) -> String {
+    let is_plain = |c: char| c.is_ascii_alphanumeric() || "/._-".contains(c);
+    let source = source.chars().take(max);
+    source.map(|c| if is_plain(c) { c } else { '_' }).collect()
 }
 
 /// The max-min fair share of a budget: smaller sizes are granted in full.

@@ -28,26 +28,27 @@ pub struct Review<'a> {
 }
 
 impl<'a> Review<'a> {
-    /// A one-line summary, most severe first. It contains no untrusted text.
-    pub fn verdict(self) -> String {
-        let removed = self.steps().filter(|step| step.kind == StepKind::Delete);
-        let cut = self
-            .cuts()
-            .iter()
-            .fold(0_u64, |sum, it| sum.saturating_add(it.count));
+    /// A one-line summary of the plans of one commit, most severe first. It contains no untrusted
+    /// text.
+    pub fn verdict(all: &[Self]) -> String {
+        let sum = |count: fn(Self) -> usize| {
+            let counts = all.iter().map(|it| count(*it));
+            counts.fold(0, usize::saturating_add)
+        };
+        let errors = sum(|it| it.errors.len());
         let concerns = [
-            (self.errors.len(), "error", ""),
-            (self.plan.holds.len(), "hold", ""),
-            (self.waiting().len(), "workload", " would wait"),
-            (self.evictions().count(), "task", " would be evicted"),
+            (errors, "error", ""),
+            (sum(|it| it.plan.holds.len()), "hold", ""),
+            (sum(|it| it.waiting().len()), "workload", " would wait"),
             (
-                usize::try_from(cut).unwrap_or(usize::MAX),
-                "connection",
-                " would be cut",
+                sum(|it| it.evictions().count()),
+                "task",
+                " would be evicted",
             ),
-            (removed.count(), "object", " would be removed"),
+            (sum(Self::cut_count), "connection", " would be cut"),
+            (sum(Self::removal_count), "object", " would be removed"),
             (
-                self.warnings.len() + self.network_warnings().count(),
+                sum(|it| it.warnings.len() + it.network_warnings().count()),
                 "warning",
                 "",
             ),
@@ -57,11 +58,11 @@ impl<'a> Review<'a> {
             format!("{count} {noun}{}{rest}", if count == 1 { "" } else { "s" })
         });
         let concerns: Vec<String> = concerns.collect();
-        let whole = if !self.errors.is_empty() {
+        let whole = if errors > 0 {
             "Not valid"
-        } else if self.plan.is_blocked {
+        } else if all.iter().any(|it| it.plan.is_blocked) {
             "Would be held"
-        } else if self.plan.has_changes() {
+        } else if all.iter().any(|it| it.plan.has_changes()) {
             "Would change"
         } else {
             "Nothing would change"
@@ -70,6 +71,17 @@ impl<'a> Review<'a> {
             true => whole.to_owned(),
             false => format!("{whole}: {}", concerns.join(", ")),
         }
+    }
+
+    fn cut_count(self) -> usize {
+        let counts = self.cuts().iter().map(|it| it.count);
+        usize::try_from(counts.fold(0, u64::saturating_add)).unwrap_or(usize::MAX)
+    }
+
+    fn removal_count(self) -> usize {
+        self.steps()
+            .filter(|it| it.kind == StepKind::Delete)
+            .count()
     }
 
     /// All steps, immediate and deferred.

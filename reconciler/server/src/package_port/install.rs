@@ -180,7 +180,7 @@ async fn check(
     };
     let (target, run, change) = (Arc::clone(target), Arc::clone(run), Arc::clone(change));
     call.compute(move || {
-        let (texts, applied) = (run.planner().texts(&draft), draft.record.applied.clone());
+        let texts = run.planner().texts(&draft);
         let report = run.planner().report(draft, preview, &namespaces);
         let report = report.map_err(Error::from)?;
         check_names(&report, &validated.objects)?;
@@ -205,7 +205,7 @@ async fn check(
             overlay: overlay
                 .flatten()
                 .map(|it| String::from_utf8_lossy(&it).into_owned()),
-            plan: Some(revision_plan(report, &texts, commit, applied)),
+            plan: Some(revision_plan(report, &texts, commit)),
             ..empty_report(&target)
         })
     })

@@ -68,7 +68,7 @@ export function PlanResult({
   revision: string;
 }) {
   return (
-    <Loaded query={usePlan({ source: status.name, revision })}>
+    <Loaded query={usePlan({ source: status.name, revision }, { alone: false })}>
       {(plan) => (
         <>
           {plan.applied !== status.applied && (
@@ -76,8 +76,19 @@ export function PlanResult({
               The source has applied another revision. Select Plan to compute it again.
             </Notice>
           )}
+          {plan.environments.length > 0 && (
+            <Notice tone="warn" title="This revision also changes other sources">
+              {plan.environments.map(({ source }) => source).join(", ")}
+            </Notice>
+          )}
           <PlanSummary plan={plan} />
           <Effects plan={plan} />
+          {plan.environments.map((other) => (
+            <section key={other.source} className="stack" aria-label={other.source}>
+              <PlanSummary plan={other} heading={<h2>{other.source}</h2>} />
+              <Effects plan={other} />
+            </section>
+          ))}
         </>
       )}
     </Loaded>
