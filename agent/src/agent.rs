@@ -108,6 +108,7 @@ impl Agent {
             root: prepared.launcher.layout.root().to_owned(),
             description: prepared.description,
             layout: prepared.launcher.layout.clone(),
+            retained_logs: Arc::clone(&prepared.launcher.retained_logs),
             images: prepared.launcher.images.clone(),
             disk_usages: prepared.launcher.disk_usages.clone(),
             supervisor: notices.clone(),

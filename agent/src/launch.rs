@@ -82,7 +82,7 @@ pub(crate) struct Launcher {
     pub(crate) programs: Arc<ProgramDigests>,
     ports: PortGuard,
     pub(crate) restricted_ports: RestrictedPorts,
-    pub(crate) retained_logs: RetainedLogs,
+    pub(crate) retained_logs: Arc<RetainedLogs>,
     pub(crate) cluster: Arc<ClusterConfig>,
     pub(crate) disk_usages: DiskUsages,
     pub(crate) cooldowns: Cooldowns,
@@ -121,7 +121,10 @@ impl Launcher {
             ),
             drivers: Drivers::detect(config, &isolation),
             cluster: Arc::new(ClusterConfig::open(config, &layout)),
-            retained_logs: RetainedLogs::open(layout.retained_logs(), config.log_retention),
+            retained_logs: Arc::new(RetainedLogs::open(
+                layout.retained_logs(),
+                config.log_retention,
+            )),
             layout,
             isolation,
             shim_exe: config

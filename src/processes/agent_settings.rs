@@ -51,10 +51,11 @@ pub(super) struct Settings {
     /// Placement attribute: NAME=VALUE
     #[arg(long = "attribute", value_parser = parse_attribute, value_name = "NAME=VALUE")]
     attributes: Vec<(String, String)>,
-    /// Number of finished tasks per slot whose logs are retained [default: 3]
+    /// Number of successful or stopped tasks per slot whose logs are retained; 0 retains no logs
+    /// [default: 3, or 64 for a Job or CronJob]
     #[arg(long, value_name = "TASKS")]
     kept_outputs: Option<u32>,
-    /// Maximum total size of finished tasks' logs [default: 256Mi]
+    /// Maximum disk usage of terminated tasks' logs [default: 256Mi]
     #[arg(long, value_name = "BYTES")]
     kept_output_bytes: Option<Bytes>,
     #[command(flatten)]
@@ -161,7 +162,7 @@ impl Settings {
         let saved = Self::default().or_saved(&config.data_dir, &[]);
         config.requires_listeners = !saved.is_ok_and(|it| it.network == self.network);
         let retention = &mut config.log_retention;
-        retention.tasks = self.kept_outputs.unwrap_or(retention.tasks);
+        retention.tasks = self.kept_outputs.or(retention.tasks);
         retention.bytes = self.kept_output_bytes.map_or(retention.bytes, |it| it.0);
         Ok(())
     }

@@ -14,6 +14,7 @@ use tokio::sync::{Semaphore, mpsc};
 use super::log_start::{MAX_FILES, segments, start};
 use super::log_times::Stamper;
 use crate::layout::Layout;
+use crate::log_retention::RetainedLogs;
 use crate::record::{EXITED, RESTART};
 use kelson_shim::loss_marker;
 
@@ -174,8 +175,13 @@ fn unreadable(error: impl std::fmt::Display) -> LogError {
 }
 
 /// Serves one request to completion. The caller aborts it if the client disconnects.
-pub(super) async fn serve(layout: Layout, request: LogRequest, chunks: ChunkSender) {
-    let (fault, message) = match read(&layout, request, &chunks).await {
+pub(super) async fn serve(
+    layout: Layout,
+    retained: Arc<RetainedLogs>,
+    request: LogRequest,
+    chunks: ChunkSender,
+) {
+    let (fault, message) = match read(&layout, retained, request, &chunks).await {
         Ok(()) => (LogFault::None, String::new()),
         Err(refused) => refused,
     };
@@ -188,15 +194,20 @@ pub(super) async fn serve(layout: Layout, request: LogRequest, chunks: ChunkSend
     chunks.send(last).await;
 }
 
-async fn read(layout: &Layout, request: LogRequest, chunks: &ChunkSender) -> Result<(), LogError> {
+async fn read(
+    layout: &Layout,
+    retained: Arc<RetainedLogs>,
+    request: LogRequest,
+    chunks: &ChunkSender,
+) -> Result<(), LogError> {
     let task = TaskId(request.task);
     if !matches!(request.stream.as_str(), "stdout" | "stderr") {
         let message = "the stream must be stdout or stderr".to_owned();
         return Err((LogFault::NoStream, message));
     }
     let Some(path) = layout.log_file(task, &request.stream) else {
-        let message = format!("the output of {task} is no longer retained");
-        return Err((LogFault::NotKept, message));
+        let message = tokio::task::spawn_blocking(move || retained.explain_absence(task));
+        return Err((LogFault::NotKept, message.await.map_err(unreadable)?));
     };
     let directory = layout.task(task);
     let tail = match (request.from_end, request.tail_bytes) {

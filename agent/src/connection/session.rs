@@ -31,6 +31,7 @@ use crate::config::AgentError;
 use crate::identity::{Identity, enter_epoch};
 use crate::layout::Layout;
 use crate::lease::{Heartbeats, LeaseWriter};
+use crate::log_retention::RetainedLogs;
 use crate::proxy::Link;
 use crate::supervisor::SupervisorEvent;
 
@@ -59,6 +60,7 @@ pub(crate) struct SessionContext {
     pub(crate) root: PathBuf,
     pub(crate) description: AgentDescription,
     pub(crate) layout: Layout,
+    pub(crate) retained_logs: Arc<RetainedLogs>,
     pub(crate) images: kelson_images::Store,
     pub(crate) disk_usages: crate::pressure::DiskUsages,
     pub(crate) supervisor: mpsc::Sender<SupervisorEvent>,
@@ -466,7 +468,7 @@ impl SessionContext {
                 return Err(self.handle_goodbye(goodbye));
             }
             kernel_message::Message::Log(request) => {
-                readers.request(&self.layout, request, output);
+                readers.request(&self.layout, &self.retained_logs, request, output);
                 return Ok(());
             }
             kernel_message::Message::Window(window) => {
@@ -537,6 +539,7 @@ impl LogStreams {
     fn request(
         &mut self,
         layout: &Layout,
+        retained: &Arc<RetainedLogs>,
         request: v1::LogRequest,
         out: &mpsc::Sender<AgentMessage>,
     ) {
@@ -565,9 +568,12 @@ impl LogStreams {
         let chunks = usize::try_from(request.window).unwrap_or(0);
         let window = Arc::new(Semaphore::new(chunks.min(MAX_WINDOW)));
         let chunks = logs::ChunkSender::new(id, out.clone(), Arc::clone(&window));
-        let work = self
-            .work
-            .spawn(logs::serve(layout.clone(), request, chunks));
+        let work = self.work.spawn(logs::serve(
+            layout.clone(),
+            Arc::clone(retained),
+            request,
+            chunks,
+        ));
         self.by_request.insert(id, LogStream { work, window });
     }
 

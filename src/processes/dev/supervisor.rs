@@ -93,10 +93,11 @@ pub(crate) struct Dev {
     /// Port range for tasks [default: 20000-31999, or a lower one if another cluster uses that]
     #[arg(long, value_parser = parse_range, value_name = "FIRST-LAST")]
     pub(crate) port_range: Option<PortRange>,
-    /// Number of finished tasks per slot whose logs are retained [default: 3]
+    /// Number of successful or stopped tasks per slot whose logs are retained; 0 retains no logs
+    /// [default: 3, or 64 for a Job or CronJob]
     #[arg(long, value_name = "TASKS")]
     pub(crate) kept_outputs: Option<u32>,
-    /// Maximum total size of finished tasks' logs [default: 256Mi]
+    /// Maximum disk usage of terminated tasks' logs [default: 256Mi]
     #[arg(long, value_name = "BYTES")]
     pub(crate) kept_output_bytes: Option<Bytes>,
     #[command(flatten)]

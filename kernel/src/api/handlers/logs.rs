@@ -83,7 +83,7 @@ impl LogError {
             Self::Failed(LogFailure::NotRetained, message) => (
                 Code::LogsGone,
                 message.clone(),
-                "agents retain the output of only the most recent tasks of each slot: see `kelson agent --kept-outputs`",
+                "`kelson tasks` lists the retained tasks; a log sink keeps output for longer",
             ),
             Self::Failed(LogFailure::Unavailable, message) => (
                 Code::LogsUnavailable,
@@ -153,7 +153,10 @@ pub(crate) async fn open_log(
             // The ID was allocated, but the task has been garbage-collected.
             LogError::Failed(
                 LogFailure::NotRetained,
-                format!("the output of {id} is no longer retained"),
+                format!(
+                    "the output of {id} is no longer retained: newer tasks have replaced it in \
+                     its workload's history, or the workload was deleted"
+                ),
             )
         } else {
             LogError::NoTask(id)
