@@ -47,6 +47,8 @@ test("a Job shows its dependencies and runs @slow", async ({ page }) => {
   await expect(page.getByRole("heading", { level: 1 })).toHaveText("load");
   await page.getByRole("tab", { name: "Runs" }).click();
   await expect(page.getByRole("table", { name: "Runs" })).toContainText("Succeeded");
+  await page.getByRole("link", { name: "Logs of run 1" }).click();
+  await expect(page.getByRole("button", { name: "Download stdout" })).toBeVisible();
 });
 
 test("a Stateful shows its plans and replicas @slow", async ({ page }) => {

@@ -38,11 +38,13 @@ struct RunRecord {
     succeeded: u32,
     failed: u32,
     message: String,
+    /// The task whose log explains it, such as `tsk_7`.
+    task: Option<String>,
 }
 
 impl RunRecord {
-    /// The record of an active run.
-    fn from_run(run: &Run) -> Self {
+    /// The record of a run that is active, or that has ended with this outcome.
+    fn from_run(run: &Run, outcome: Option<Outcome>) -> Self {
         let (state, message) = match &run.verdict {
             Some(verdict) => ("ending", verdict.message.clone()),
             None => ("running", run.trouble.clone().unwrap_or_default()),
@@ -56,6 +58,7 @@ impl RunRecord {
             succeeded: run.succeeded,
             failed: run.failed,
             message,
+            task: run.log_task(outcome).map(|id| format!("tsk_{id}")),
             ..Self::default()
         }
     }
@@ -89,7 +92,7 @@ impl History {
             ended: Some(utc(wall)),
             took_ms: Some(took),
             message: verdict.message.clone(),
-            ..RunRecord::from_run(run)
+            ..RunRecord::from_run(run, Some(verdict.outcome))
         });
     }
 
@@ -113,7 +116,8 @@ impl History {
 
     /// Adds the active runs and sorts all records by their due time.
     pub(crate) fn with(mut self, runs: &[Run]) -> Self {
-        self.items.extend(runs.iter().map(RunRecord::from_run));
+        self.items
+            .extend(runs.iter().map(|run| RunRecord::from_run(run, None)));
         let due = |record: &RunRecord| record.planned.clone().or(record.began.clone());
         self.items.sort_by_cached_key(due);
         self

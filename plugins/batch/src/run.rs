@@ -69,6 +69,18 @@ enum StopCause {
 #[derive(Debug, Clone, Copy, Default, Serialize, Deserialize)]
 struct Attempts(u32, u32, u64, Option<StopCause>);
 
+/// The IDs of the tasks whose logs stand for a run. The kernel retains the newest task of each
+/// outcome for as long as the history lists the run.
+#[derive(Debug, Clone, Copy, Default, Serialize, Deserialize)]
+#[serde(default)]
+struct LogTasks {
+    failed: Option<u64>,
+    stopped: Option<u64>,
+    finished: Option<u64>,
+    /// The first task, for the time until one has exited.
+    first: Option<u64>,
+}
+
 /// An active run.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
@@ -107,6 +119,8 @@ pub(crate) struct Run {
     pub(crate) outputs: Values,
     /// Once set, the run only waits for its tasks to exit.
     pub(crate) verdict: Option<Verdict>,
+    #[serde(default)]
+    logs: LogTasks,
 }
 
 /// The indexes of a run that have no task yet.
@@ -154,6 +168,7 @@ impl Run {
             loss: None,
             outputs: Values::new(),
             verdict: None,
+            logs: LogTasks::default(),
         }
     }
 
@@ -188,6 +203,7 @@ impl Run {
         if self.settled.contains(index) {
             return;
         }
+        self.record_log(task);
         if task.state == TaskState::Finished {
             self.settle(index);
             self.succeeded += 1;
@@ -242,6 +258,34 @@ impl Run {
         }
     }
 
+    fn record_log(&mut self, task: &Task) {
+        let newest = match cause_of_row(task) {
+            _ if task.is_refused() => return,
+            _ if task.state == TaskState::Finished => &mut self.logs.finished,
+            None | Some(Cause::Stopped) if !self.stopped_as_failed(task) => &mut self.logs.stopped,
+            None | Some(_) => &mut self.logs.failed,
+        };
+        *newest = (*newest).max(Some(task.id));
+    }
+
+    /// The task whose log best explains the run: a failed one, unless the run has succeeded.
+    pub(crate) fn log_task(&self, outcome: Option<Outcome>) -> Option<u64> {
+        let logs = self.logs;
+        let success = logs
+            .finished
+            .filter(|_| outcome == Some(Outcome::Succeeded));
+        [
+            success,
+            logs.failed,
+            logs.stopped,
+            logs.finished,
+            logs.first,
+        ]
+        .into_iter()
+        .flatten()
+        .next()
+    }
+
     /// Whether the run stopped this task for a timeout or a failed health check.
     pub(crate) fn stopped_as_failed(&self, task: &Task) -> bool {
         let tries = self.tries.get(&(task.slot - self.first_slot));
@@ -292,6 +336,7 @@ impl Run {
         policy: &Policy,
         work: &mut Work<'_, '_>,
     ) -> RunActivity {
+        self.logs.first = self.logs.first.or(tasks.first().map(|it| it.id));
         let is_held = self.verdict.is_some() || self.paused_at.is_some();
         let busy: BTreeSet<u32> = tasks.iter().map(|it| it.slot - self.first_slot).collect();
         let gang = self.gang();
@@ -446,6 +491,13 @@ impl Run {
             let tries = Attempts(999, 100, 999_999_999_999, None);
             self.tries.insert(index, tries);
         }
+        let id = Some(u64::from(u32::MAX) << 10);
+        self.logs = LogTasks {
+            failed: id,
+            stopped: id,
+            finished: id,
+            first: id,
+        };
         self.required = vec![crate::policy::MAX_COMPLETIONS; 100];
         let message = truncate_message(&"\n".repeat(1000));
         (self.trouble, self.loss) = (Some(message.clone()), Some(message.clone()));

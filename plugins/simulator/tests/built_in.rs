@@ -278,13 +278,18 @@ impl World {
 
     /// The states in the history of a Job or CronJob.
     pub(crate) fn history(&self, name: &str) -> Vec<String> {
+        self.history_of(name, "state")
+    }
+
+    /// One field of each record in the history.
+    pub(crate) fn history_of(&self, name: &str, field: &str) -> Vec<String> {
         let request = plan_query(&self.cluster.state, &seat("batch"), self.cluster.now).unwrap();
         let asked = json!({"name": name}).to_string();
         let answer = self.components.host.query(&request, "history", &asked);
         let answer: Value = serde_json::from_str(&answer.unwrap()).unwrap();
         let items = answer.get("items").unwrap().as_array().unwrap().iter();
-        let state = |item: &Value| item.get("state").unwrap().as_str().unwrap().to_owned();
-        items.map(state).collect()
+        let text = |item: &Value| item.get(field).unwrap().as_str().unwrap().to_owned();
+        items.map(text).collect()
     }
 }
 

@@ -283,3 +283,28 @@ fn five_hundred_that_are_late_at_once_each_have_their_run_beside_as_many_that_ar
     world.wait(3000);
     assert_eq!(world.cluster.state.last_task.0, 500);
 }
+
+#[test]
+fn each_listed_run_names_a_retained_task_that_explains_it() {
+    each_way(1, |world| {
+        hourly(world, json!({"retries": 1}));
+        let mut expected = Vec::new();
+        for codes in [&[3, 3][..], &[3, 0], &[0], &[0], &[0], &[0], &[0]] {
+            world.wait(3601);
+            let mut last = None;
+            for code in codes {
+                last = Some(world.task(CRON, 0));
+                world.exit(CRON, 0, *code);
+                world.wait(60);
+            }
+            expected.extend(last);
+        }
+        world.wait(3300);
+        expected.push(world.task(CRON, 0));
+        let ids = Vec::from_iter(expected.iter().map(ToString::to_string));
+        assert_eq!(world.history_of(CRON, "task"), ids);
+        let tasks = &world.cluster.state.tasks;
+        let runs = expected.iter().map(|id| tasks.get(*id).unwrap().run());
+        assert!(runs.eq((1..=8).map(Some)));
+    });
+}

@@ -1,4 +1,4 @@
-//! Resolves `--since` and `--previous` of `kelson logs`.
+//! Resolves `--since`, `--previous` and `--run` of `kelson logs`.
 
 use std::collections::BTreeMap;
 
@@ -7,6 +7,7 @@ use jiff::Timestamp;
 use kelson_api_client::Client;
 use kelson_model::code::Code;
 use kelson_model::id::TaskId;
+use kelson_model::object::ObjectKey;
 use kelson_model::quantity::Millis;
 use kelson_model::report::TaskRow;
 use kelson_model::time::WallTime;
@@ -35,19 +36,8 @@ pub(super) async fn previous_tasks(
     context: &Context,
     what: &str,
 ) -> Result<Vec<TaskRow>> {
-    let (key, slot) = if what.starts_with("tsk_") || what.contains('.') {
-        let (row, _) = newest_task(client, context, what).await?;
-        (row.workload, Some(row.name))
-    } else {
-        let target: Target = what.parse().map_err(Failure::usage)?;
-        (target.find_workload(client, context).await?, None)
-    };
-    let filter = TaskFilter {
-        slot: slot.as_deref(),
-        ..TaskFilter::of_object(&key)
-    };
+    let (_, mut rows) = tasks_of(client, context, what).await?;
     let successor = what.parse::<TaskId>().ok();
-    let mut rows = in_launch_order(filter.fetch(client).await?.items);
     rows.retain(|row| {
         let (id, is_restarted) = (row.id.parse::<TaskId>().ok(), row.last_restart.is_some());
         (row.state.is_terminal() || is_restarted)
@@ -63,4 +53,54 @@ pub(super) async fn previous_tasks(
         return Err(failure.with_code(Code::NoSuchTask).with_hint(hint).into());
     }
     Ok(last.into_values().collect())
+}
+
+/// The retained tasks of one run of a workload, or of one of its slots.
+pub(super) async fn run_tasks(
+    client: &Client,
+    context: &Context,
+    what: &str,
+    run: u64,
+) -> Result<Vec<TaskRow>> {
+    let (key, mut rows) = tasks_of(client, context, what).await?;
+    let has_newer = rows.iter().any(|it| it.run > Some(run));
+    rows.retain(|it| it.run == Some(run));
+    if rows.is_empty() {
+        let (code, why) = match has_newer {
+            true => (
+                Code::LogsGone,
+                "it has left the history, or started no task",
+            ),
+            false => (Code::NoSuchTask, "it has not started one"),
+        };
+        let message = format!("run {run} of {what} has no retained task: {why}");
+        let hint = format!(
+            "see `kelson jobs history {} -n {}`",
+            key.name, key.namespace
+        );
+        let failure = Failure::new(Exit::Refused, message);
+        return Err(failure.with_code(code).with_hint(hint).into());
+    }
+    Ok(rows)
+}
+
+/// The tasks of an object, or of the slot that a task's name or ID selects, in launch order.
+async fn tasks_of(
+    client: &Client,
+    context: &Context,
+    what: &str,
+) -> Result<(ObjectKey, Vec<TaskRow>)> {
+    let (key, slot) = if what.starts_with("tsk_") || what.contains('.') {
+        let (row, _) = newest_task(client, context, what).await?;
+        (row.workload, Some(row.name))
+    } else {
+        let target: Target = what.parse().map_err(Failure::usage)?;
+        (target.find_workload(client, context).await?, None)
+    };
+    let filter = TaskFilter {
+        slot: slot.as_deref(),
+        ..TaskFilter::of_object(&key)
+    };
+    let rows = in_launch_order(filter.fetch(client).await?.items);
+    Ok((key, rows))
 }

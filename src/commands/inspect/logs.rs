@@ -20,7 +20,7 @@ use kelson_model::time::WallTime;
 use serde_json::json;
 
 use super::access_log::{AccessFilter, AccessLogReader};
-use super::log_selection::{parse_since, previous_tasks};
+use super::log_selection::{parse_since, previous_tasks, run_tasks};
 use super::tasks::{describe_exit, state_label};
 use crate::commands::options::lists::{TaskFilter, keys, status_named};
 use crate::commands::options::target::{Target, in_launch_order, newest_task, task};
@@ -54,6 +54,9 @@ pub(crate) struct Logs {
     /// Show the last exited task of each slot instead
     #[arg(short, long, conflicts_with = "follow")]
     previous: bool,
+    /// Show the retained tasks of this run of a Job or CronJob
+    #[arg(long, value_name = "RUN", conflicts_with_all = ["follow", "previous"])]
+    run: Option<u64>,
     /// Prefix each line with the time it was written
     #[arg(long)]
     timestamps: bool,
@@ -125,11 +128,15 @@ pub(crate) async fn run(arguments: &Logs, context: &Context) -> Result<Exit> {
         Failure::usage("--errors, --contains and --until apply only to a Route")
             .with_hint("write Route/NAME")
     };
-    if arguments.access.is_set() && (is_task || arguments.previous) {
+    let is_past = arguments.previous || arguments.run.is_some();
+    if arguments.access.is_set() && (is_task || is_past) {
         return Err(misplaced().into());
     }
-    if arguments.previous {
-        let rows = previous_tasks(&client, context, what).await?;
+    if is_past {
+        let rows = match arguments.run {
+            Some(run) => run_tasks(&client, context, what, run).await?,
+            None => previous_tasks(&client, context, what).await?,
+        };
         let reader = LogReader::new(&client, arguments, context, rows.len() != 1);
         reader.read_all(rows).await?;
         return Ok(Exit::Success);

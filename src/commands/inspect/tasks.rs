@@ -155,6 +155,8 @@ pub(crate) fn table(list: &TaskList, is_wide: bool, palette: Palette) -> String 
     headers.extend(["RESTARTS", "AGENT-NAME"]);
     let has_addresses = list.items.iter().any(|it| it.task_address.is_some());
     headers.extend(has_addresses.then_some("TASK-ADDRESS"));
+    let has_runs = list.items.iter().any(|it| it.run.is_some());
+    headers.extend(has_runs.then_some("RUN"));
     headers.push("MESSAGE");
     let mut rows: Vec<&TaskRow> = list.items.iter().collect();
     rows.sort_by_key(|task| task.state.is_terminal());
@@ -195,6 +197,7 @@ pub(crate) fn table(list: &TaskList, is_wide: bool, palette: Palette) -> String 
         row.extend(
             has_addresses.then(|| Cell::optional(task.task_address.map(|it| it.to_string()))),
         );
+        row.extend(has_runs.then(|| Cell::optional(task.run.map(|it| it.to_string()))));
         row.push(Cell::plain(task_message(task)));
         table.push(row);
     }

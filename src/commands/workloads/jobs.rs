@@ -73,6 +73,7 @@ struct Record {
     began: Option<String>,
     took_ms: Option<u64>,
     message: String,
+    task: Option<String>,
 }
 
 pub(crate) async fn run(arguments: &Jobs, context: &Context) -> Result<Exit> {
@@ -85,6 +86,12 @@ pub(crate) async fn run(arguments: &Jobs, context: &Context) -> Result<Exit> {
                 table(&history, context.palette())
             })?;
             eprint_line(&totals(&history));
+            if history.items.iter().any(|it| it.task.is_some()) {
+                let namespace = context.namespace()?;
+                eprint_line(&format!(
+                    "read a run's output with `kelson logs {name} -n {namespace} --run RUN`"
+                ));
+            }
             return Ok(Exit::Success);
         }
         JobAction::Run { which, parameters } => ("run", which, parameters.as_slice()),
@@ -123,7 +130,7 @@ fn totals(history: &History) -> String {
 }
 
 fn table(history: &History, palette: Palette) -> String {
-    let mut table = Table::new(["RUN", "STATE", "BY", "AT", "DURATION", "MESSAGE"]);
+    let mut table = Table::new(["RUN", "STATE", "BY", "AT", "DURATION", "LOG", "MESSAGE"]);
     for record in &history.items {
         let tint = match record.state.as_str() {
             "succeeded" => Tint::Good,
@@ -138,6 +145,7 @@ fn table(history: &History, palette: Palette) -> String {
             record.by.as_str().into(),
             Cell::optional(record.planned.as_deref().or(record.began.as_deref())),
             Cell::optional(record.took_ms.map(format_duration)),
+            Cell::optional(record.task.as_deref()),
             Cell::plain(format!("{}{}", record.message, until.unwrap_or_default())),
         ]);
     }

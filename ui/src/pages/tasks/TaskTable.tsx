@@ -17,6 +17,7 @@ const COLUMNS: Column<Schemas["TaskRow"]>[] = [
     wide: true,
     cell: (row) => <ObjectLink object={row.workload} />,
   },
+  { header: "Run", align: "end", cell: (row) => row.run ?? "–" },
   { header: "State", sort: "state", cell: (row) => <TaskState task={row} /> },
   {
     header: "Status",
@@ -64,9 +65,10 @@ interface Props {
 }
 
 export function TaskTable({ omit, ...rest }: Props) {
-  const hasStatus = rest.rows.some((row) => outcome(row) || row.message);
-  const columns = COLUMNS.filter(
-    ({ header }) => !omit.includes(header) && (hasStatus || header !== "Status"),
-  );
+  const isEmpty: Record<string, boolean> = {
+    Status: !rest.rows.some((row) => outcome(row) || row.message),
+    Run: !rest.rows.some((row) => row.run),
+  };
+  const columns = COLUMNS.filter(({ header }) => !omit.includes(header) && !isEmpty[header]);
   return <Table label="Tasks" columns={columns} rowKey={(row) => row.id} {...rest} />;
 }

@@ -1,7 +1,8 @@
+import { Link } from "wouter";
 import { Card } from "@/components/Card";
 import { Empty } from "@/components/Empty";
 import { Loaded } from "@/components/Loaded";
-import type { ObjectKey } from "@/components/links";
+import { type ObjectKey, taskHref } from "@/components/links";
 import { Message } from "@/components/Message";
 import { Meter } from "@/components/Meter";
 import { StateBadge, toneOf } from "@/components/StateBadge";
@@ -21,6 +22,8 @@ interface Run {
   succeeded: number;
   failed: number;
   message: string;
+  /** The task whose log explains the run; `null` if it has started none. */
+  task: string | null;
 }
 
 interface History {
@@ -78,6 +81,17 @@ export function JobRuns({ object }: { object: ObjectKey }) {
                 cell: (row) => row.run && `${row.succeeded} succeeded, ${row.failed} failed`,
               },
               { header: "Message", wide: true, cell: (row) => <Message text={row.message} /> },
+              {
+                header: "Output",
+                cell: ({ run, task }) =>
+                  task ? (
+                    <Link href={taskHref(task, "logs")} aria-label={`Logs of run ${run}`}>
+                      Logs
+                    </Link>
+                  ) : (
+                    run !== null && <span className="muted">No task recorded</span>
+                  ),
+              },
             ]}
           />
         )}

@@ -65,8 +65,9 @@ export function TaskPicker({ object, runningOnly, preferFailed, canMerge, panel:
                 onChange={(event) => choose(event.target.value)}
               >
                 {canMerge && <option value={ALL}>All replicas</option>}
-                {tasks.map(({ id, name, state, generation }) => (
+                {tasks.map(({ id, name, state, generation, run }) => (
                   <option key={id} value={id}>
+                    {run && `Run ${run} · `}
                     {name} · {id} · {state}
                     {isMixed && ` · generation ${generation}`}
                   </option>

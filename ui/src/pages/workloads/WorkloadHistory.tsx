@@ -29,7 +29,12 @@ const FAILURES: Column<WorkloadRecord["failures"][number]>[] = [
   { header: "Node", wide: true, cell: (row) => <AgentLink id={row.agent} name={row.agentName} /> },
   {
     header: "Output",
-    cell: (row) => row.isRetained && <Link href={taskHref(row.task, "logs")}>Logs</Link>,
+    cell: (row) =>
+      row.isRetained ? (
+        <Link href={taskHref(row.task, "logs")}>Logs</Link>
+      ) : (
+        <span className="muted">Replaced by newer tasks</span>
+      ),
   },
 ];
 
