@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use kelson_model::id::{Digest, Revision};
+use kelson_model::object::DesiredObject;
 use kelson_model::request::Refusal;
 use kelson_reconciler_core::manifest::LoadedObject;
 use kelson_reconciler_core::plan::{Plan, StepKind};
@@ -11,6 +12,7 @@ use kelson_reconciler_core::plan::{Plan, StepKind};
 use super::submit::{RevisionSwitch, Submitter};
 use crate::load::desired::DesiredState;
 use crate::observed::mirror::Mirror;
+use crate::revision::blame::Blame;
 use crate::revision::tip::TipWatcher;
 use crate::source::{GitSource, ManifestSource as _};
 use crate::sync::retry::{PassError, blocking};
@@ -93,17 +95,24 @@ pub(crate) async fn execute_plan(
     previous: Option<&Revision>,
     desired: &DesiredState,
     mirror: &Mirror,
-    author: Option<String>,
+    Blame {
+        mut commits,
+        author,
+    }: Blame,
     (submitter, tip_watcher): (&mut Submitter, &mut TipWatcher),
 ) -> Result<Result<(), Refusal>, PassError> {
     let set = plan.to_stage(&desired.loaded).map(|object| &object.key);
     // Reverting drift is not attributed to the commit's author.
     let mut unheld = plan.steps.iter().filter(|it| it.held.is_none());
     let only_reverts = previous == Some(revision) && unheld.all(|it| it.is_drift);
+    let with_commits = |object: &DesiredObject| DesiredObject {
+        commits: commits.remove(&object.key).unwrap_or_default(),
+        ..object.clone()
+    };
     let switch = RevisionSwitch {
         revision,
         previous: previous.cloned(),
-        objects: plan.to_stage(&desired.loaded).cloned().collect(),
+        objects: plan.to_stage(&desired.loaded).map(with_commits).collect(),
         prune: plan.to_prune().cloned().collect(),
         released: plan.released.clone(),
         manual_changes: mirror.manual_changes_digest(set.chain(plan.to_prune())),

@@ -43,7 +43,7 @@ pub(crate) struct RevisionSwitch<'a> {
     pub(crate) transfers: usize,
     /// The revisions that later waves wait for after the switch; `None` leaves them unchanged.
     pub(crate) unfinished: Option<Vec<Revision>>,
-    /// The revision's author, if the switch applies their commit.
+    /// The author of the newest commit that changed an object, unless it only reverts drift.
     pub(crate) author: Option<String>,
     /// Whether a newer revision cancels it.
     pub(crate) is_cancellable: bool,

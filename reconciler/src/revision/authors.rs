@@ -37,11 +37,7 @@ impl Authors {
                 return Ok(None);
             }
         };
-        let author = if commit.author.is_empty() {
-            commit.email
-        } else {
-            commit.author
-        };
+        let author = commit.author_name().to_owned();
         if self.known.len() >= CACHE_SIZE {
             self.known.remove(0);
         }

@@ -1,6 +1,7 @@
 //! Which revision a source tracks, how revisions relate, and whether the applied one is healthy.
 
 pub(crate) mod authors;
+pub(crate) mod blame;
 pub(crate) mod hold;
 pub(crate) mod revision_health;
 pub(crate) mod store;

@@ -1,9 +1,8 @@
 //! Queries commit history: ancestry, metadata and revision specifiers.
 
 use std::collections::BTreeMap;
-use std::path::Path;
 
-use git2::{BranchType, Commit, ErrorCode, ObjectType};
+use git2::{BranchType, ErrorCode, ObjectType};
 use kelson_model::id::Revision;
 
 use super::commits::{MAX_SPEC_BYTES, find_commit, revision_of, truncate_summary};
@@ -26,6 +25,16 @@ pub struct CommitInfo {
     pub time: i64,
     /// Its parents.
     pub parents: Vec<Revision>,
+}
+
+impl CommitInfo {
+    /// The author's name or, without one, the mail address.
+    pub fn author_name(&self) -> &str {
+        match self.author.is_empty() {
+            true => &self.email,
+            false => &self.author,
+        }
+    }
 }
 
 impl GitSource {
@@ -131,41 +140,9 @@ impl GitSource {
         })
     }
 
-    /// Finds the commit that gave a file its content in `revision`, following merges. Returns
-    /// `None` if the file is missing, is unchanged since `before`, or the history of a shallow
-    /// clone ends first.
-    ///
-    /// # Errors
-    /// `NoSuchRevision`, `Damaged`, `Gone`.
-    pub fn last_change(
-        &self,
-        path: &str,
-        revision: &Revision,
-        before: Option<&Revision>,
-    ) -> Result<Option<Revision>, SourceError> {
-        let content = |commit: &Commit<'_>| {
-            let tree = commit.tree().ok()?;
-            let entry = tree.get_path(Path::new(path)).ok()?;
-            Some(entry.id())
-        };
-        self.read(|repository| {
-            let mut commit = find_commit(repository, revision)?;
-            let wanted = content(&commit);
-            let before = before.and_then(|it| find_commit(repository, it).ok());
-            if wanted.is_none() || before.is_some_and(|it| content(&it) == wanted) {
-                return Ok(None);
-            }
-            loop {
-                let same = commit.parents().find(|it| content(it) == wanted);
-                match same {
-                    Some(parent) => commit = parent,
-                    None if commit.parent_count() == 0 && repository.is_shallow() => {
-                        return Ok(None);
-                    }
-                    None => return revision_of(commit.id()).map(Some),
-                }
-            }
-        })
+    /// Whether the repository lacks the start of its history.
+    pub(super) fn is_shallow(&self) -> Result<bool, SourceError> {
+        self.read(|repository| Ok(repository.is_shallow()))
     }
 
     /// Resolves a revision specifier: a branch, a tag, `HEAD`, `HEAD~2` or an abbreviated hash.

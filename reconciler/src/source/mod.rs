@@ -26,6 +26,7 @@ mod delta;
 mod edited;
 mod entries;
 mod error;
+mod file_history;
 mod git;
 mod history;
 mod ignore;
@@ -48,6 +49,7 @@ pub(crate) mod tests;
 
 pub use edited::{EditedSource, Edits};
 pub use error::SourceError;
+pub use file_history::{FileCommit, FileHistory};
 pub use git::{CommitFiles, GitSource, Tip};
 pub use history::CommitInfo;
 pub use limits::Limits;

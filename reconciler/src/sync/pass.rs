@@ -39,6 +39,7 @@ use crate::load::desired::DesiredState;
 use crate::observed::mirror::Mirror;
 use crate::planning::{Lineage, PlanInputs, plan_revision};
 use crate::revision::authors::Authors;
+use crate::revision::blame::blame;
 use crate::revision::hold;
 use crate::revision::revision_health::{BranchView, HealthReporter, Progress};
 use crate::revision::store::RevisionStore;
@@ -650,11 +651,15 @@ impl Reconciler {
             )
             .await?;
         }
-        let author = self.authors.author_of(&self.git, Some(revision)).await?;
+        let loaded = (revision, &desired.loaded);
+        let mut blame = blame(&self.git, loaded, plan, &record.name, &self.mirror).await?;
+        if blame.author.is_none() {
+            blame.author = self.authors.author_of(&self.git, Some(revision)).await?;
+        }
         let channels = (&mut self.submitter, &mut self.tip_watcher);
         let mirror = &self.mirror;
         let done =
-            execute::execute_plan(plan, revision, previous, desired, mirror, author, channels)
+            execute::execute_plan(plan, revision, previous, desired, mirror, blame, channels)
                 .await?;
         if done.is_ok() {
             self.drift.record_reverts(plan, now);

@@ -7,6 +7,7 @@
 )]
 
 mod baseline;
+mod blame;
 mod blocked;
 mod branches;
 mod connection;

@@ -3,6 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
+use std::time::{Duration, Instant};
 
 use anyhow::Result;
 use clap::Args;
@@ -16,7 +17,8 @@ use kelson_model::id::Revision;
 use kelson_model::object::{Namespace, ObjectKey, Origin};
 use kelson_model::quantity::Millis;
 use kelson_model::view::{List, ObjectView};
-use kelson_reconciler::source::open_repository;
+use kelson_model::workload_record::WorkloadRecordView;
+use kelson_reconciler::source::{FileHistory, open_repository};
 use serde::Serialize;
 
 use super::source::SourceFlag;
@@ -28,6 +30,9 @@ use crate::exit::{Exit, Failure};
 use crate::output::{
     Cell, Format, Palette, Table, Tint, age, emit, eprint_line, json_line, now, print, sanitize,
 };
+
+/// The longest that `trace` searches a clone.
+const MAX_SEARCH_TIME: Duration = Duration::from_secs(10);
 
 /// The arguments of `history`.
 #[derive(Debug, Args)]
@@ -265,10 +270,15 @@ fn table(rows: &[Happening], palette: Palette) -> String {
         };
         let describe = |it: &Change| {
             let done = format!("{:?}", it.operation).to_lowercase();
-            match it.operation == Operation::Formerly {
+            let text = match it.operation == Operation::Formerly {
                 true => format!("{done} {}", it.object),
                 false if it.fields.is_empty() => format!("{} {done}", it.object),
                 false => format!("{} {done} ({})", it.object, it.fields.join(" ")),
+            };
+            let commit = it.commit.as_ref().map(|it| &it.revision);
+            match commit.filter(|it| Some(*it) != row.revision.as_ref()) {
+                Some(commit) => format!("{text} in {}", commit.short()),
+                None => text,
             }
         };
         let mut changes: Vec<String> = row
@@ -310,7 +320,7 @@ struct Provenance {
     origin: Option<Origin>,
     /// Absent if the generation was set manually, or is no longer in the history.
     revision: Option<String>,
-    /// The commit that changed its file, if the local repository shows it; otherwise the revision.
+    /// The newest commit that made its release, if known; otherwise the revision.
     commit: Option<String>,
     by: Option<String>,
     at: Option<String>,
@@ -353,7 +363,22 @@ pub(crate) async fn trace(arguments: &Trace, context: &Context) -> Result<Exit> 
     let generation = task
         .as_ref()
         .map_or(view.status.generation, |it| it.generation);
-    let is_wanted = generation_filter(key.clone(), generation);
+    let record: WorkloadRecordView = client
+        .get_as("/v1/object/record", &object_query(&key))
+        .await?;
+    let known = record
+        .revisions
+        .iter()
+        .find(|it| it.generation == generation);
+    let release = match &task {
+        Some(_) => known.map(|it| it.release),
+        None => view.status.release.as_ref().map(|it| it.number),
+    };
+    let release = record.releases.iter().find(|it| Some(it.number) == release);
+    // A release from before commits were recorded is traced through the history and a clone.
+    let recorded = release.filter(|it| !it.commits.is_empty());
+    let first_generation = release.map_or(generation, |it| it.number);
+    let is_wanted = generation_filter(key.clone(), first_generation);
     let rows = match read_permitted(&client, Some(&key.namespace), None, 2, is_wanted).await {
         // Older members serve the history only to cluster-wide roles.
         Err(failure) if failure.code == Some(Code::Denied.into()) => Vec::new(),
@@ -361,33 +386,41 @@ pub(crate) async fn trace(arguments: &Trace, context: &Context) -> Result<Exit> 
     };
     let mut rows = rows.into_iter();
     let (row, before) = (rows.next(), rows.next().and_then(|it| it.revision));
-    let (revision, by, at) = match row {
-        Some(row) => (
+    let (revision, by, at) = match (recorded, row) {
+        (Some(release), _) => (
+            release.revision.as_ref().map(ToString::to_string),
+            release.by.clone(),
+            release.at.clone(),
+        ),
+        (None, Some(row)) => (
             row.revision.map(|it| it.to_string()),
             Some(row.by),
             Some(row.at.to_string()),
         ),
-        None if generation == view.status.generation => {
+        (None, None) if generation == view.status.generation => {
             let revision = view
                 .status
                 .revision
                 .filter(|_| view.changed_by.via == "git");
             (revision, Some(view.changed_by), Some(view.changed_at))
         }
-        None => (None, None, None),
+        (None, None) => (None, None, None),
     };
     let origin = view.status.origin;
+    let recorded = recorded.and_then(|it| it.commit());
     let commit = revision.as_ref().and_then(|revision| {
         let git = open_repository(Path::new("."), None).ok()?;
         let revision: Revision = revision.parse().ok()?;
-        // A push may contain many commits. If the file is unchanged, an overlay or a referenced
-        // file changed, and only the revision is known. That comparison needs the previous
-        // revision.
-        let is_known = before.is_some() || generation == 1;
-        let changed = origin.as_ref().filter(|_| is_known).and_then(|it| {
-            let last = git.last_change(&it.file, &revision, before.as_ref());
-            last.ok().flatten()
-        });
+        // If the file is unchanged, an overlay or a referenced file changed, and only the revision
+        // is known. That comparison needs the previous revision.
+        let search = || {
+            let is_known = before.is_some() || first_generation == 1;
+            let file = origin.as_ref().filter(|_| is_known)?.file.as_str();
+            let mut history = FileHistory::new(&git, [file], Instant::now() + MAX_SEARCH_TIME);
+            let changes = history.changes(&[file], &revision, before.as_ref()).ok()?;
+            Some(changes.first()?.commit.revision.clone())
+        };
+        let changed = recorded.cloned().or_else(search);
         git.commit(&changed.unwrap_or(revision)).ok()
     });
     let provenance = Provenance {
@@ -398,7 +431,9 @@ pub(crate) async fn trace(arguments: &Trace, context: &Context) -> Result<Exit> 
         origin,
         commit: commit
             .as_ref()
-            .map(|it| it.revision.to_string())
+            .map(|it| &it.revision)
+            .or(recorded)
+            .map(ToString::to_string)
             .or(revision.clone()),
         revision,
         by: commit

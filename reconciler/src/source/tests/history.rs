@@ -54,10 +54,14 @@ fn the_last_change_of_a_file_is_found_through_merges_and_unrelated_commits() {
         ("a.yaml", Some(&first), Some(&side)),
         ("b.yaml", None, Some(&first)),
         ("b.yaml", Some(&first), None),
-        ("d.yaml", None, None),
+        ("c.yaml", Some(&side), Some(&tip)),
+        ("d.yaml", Some(&first), None),
     ] {
-        let last = source.last_change(path, &tip, before).unwrap();
-        assert_eq!(last.as_ref(), found, "{path}");
+        let deadline = std::time::Instant::now() + std::time::Duration::from_secs(60);
+        let mut history = crate::source::FileHistory::new(&source, [path], deadline);
+        let changes = history.changes(&[path], &tip, before).unwrap();
+        let changes = Vec::from_iter(changes.iter().map(|it| &it.commit.revision));
+        assert_eq!(changes, Vec::from_iter(found), "{path}");
     }
 }
 

@@ -282,6 +282,12 @@ impl Kinds {
             .unwrap_or_default()
     }
 
+    /// Identifies the release of a specification.
+    pub fn release_digest(&self, kind: &str, spec: &Spec) -> Digest {
+        let known = self.get(kind);
+        known.map_or_else(|| spec.digest(), |it| it.reader().release_digest(spec))
+    }
+
     /// The valid task templates of a specification.
     pub fn task_templates(&self, kind: &str, spec: &Value) -> Vec<TaskTemplate> {
         let read = self.get(kind).map(|it| it.reader().read(spec));
