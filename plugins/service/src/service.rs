@@ -184,8 +184,13 @@ impl ServiceCache {
     ) -> Result<Rc<Spec>, String> {
         let Workload { id, generation, .. } = work.row;
         let want = TargetVersion::for_workload(&work.row);
-        let spec = self.spec(work, want.generation)?;
         let is_rollout = work.row.good_template_id != Some(work.row.template_id);
+        let count = self.spec(work, generation)?.specified_instances;
+        let mut spec = self.spec(work, want.generation)?;
+        // A rollback keeps the newest count, unless the count is what has failed.
+        if is_rollout && spec.specified_instances != count {
+            Rc::make_mut(&mut spec).specified_instances = count;
+        }
         let version = Some((generation, is_rollout && !want.is_rollback));
         if std::mem::replace(&mut self.version, version) != version {
             Progress::discard_stale(work);

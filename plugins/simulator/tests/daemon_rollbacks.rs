@@ -52,8 +52,13 @@ fn a_crash_loop_restores_the_updated_agents_until_the_next_version() {
         world.cluster.attach("m4", 4).unwrap();
         world.wait(5);
         assert_eq!(generations(world), [1; 4]);
+        let slower = json!({"run": {"command": "bad"}, "update": {"progressDeadline": "2m"}});
+        world.commit(&[(LOGS, &slower)]);
+        settle(world);
+        assert_eq!(generations(world), [1; 4]);
+        world.says(LOGS, "Degraded RolledBack");
         deploy(world, &version("fixed"));
-        assert_eq!(generations(world), [3; 4]);
+        assert_eq!(generations(world), [4; 4]);
     });
 }
 

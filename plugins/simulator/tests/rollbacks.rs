@@ -2,8 +2,10 @@
 #![expect(clippy::unwrap_used, clippy::indexing_slicing, reason = "tests")]
 
 use kelson_model::object::RolloutState;
+use kelson_model::quantity::Millis;
 use kelson_model::request::Request;
 use kelson_model::rollback::UndoRollout;
+use kelson_simulator::object;
 use kelson_state::lifecycle::rollback::{UndoTarget, plan_undo};
 use serde_json::{Value, json};
 
@@ -35,7 +37,7 @@ pub(crate) fn roll_back(world: &mut World, name: &str, to: UndoTarget) {
         generation: plan.generation,
         to: plan.target.generation,
         reason: String::new(),
-        release: 0,
+        release: plan.release,
         anyway: false,
     };
     world.cluster.request(Request::UndoRollout(undo)).unwrap();
@@ -115,4 +117,45 @@ fn a_scheduler_without_good_generations_rolls_back_too() {
     let (mut world, _) = updated("Daemon/logs", json!({}));
     roll_back(&mut world, "Daemon/logs", UndoTarget::Previous);
     assert_restored(&mut world, "Daemon/logs", 2);
+}
+
+#[test]
+fn an_automatic_rollback_keeps_the_count_and_outlasts_scaling() {
+    let web = |command: &str, instances: u32| {
+        let update = json!({"progressDeadline": "20s"});
+        json!({"run": {"command": command}, "instances": instances, "update": update})
+    };
+    // The failed release changes the count, or only later commits do.
+    for count in [2, 3] {
+        let mut world = World::new(Way::Restored, 2);
+        world.commit(&[(WEB, &web("good", 2))]);
+        settle(&mut world);
+        let old = world.tasks(WEB);
+        let spec = world.judge("Service", &web("bad", count)).unwrap();
+        let objects = vec![object("Service", "default", "web", spec).unwrap()];
+        world.cluster.accept(objects, Vec::new()).unwrap();
+        for _ in 0..30 {
+            // No task of the second generation starts.
+            (world.cluster).run_agents_for(|_, it| it.generation() != 2 || it.stop().is_some());
+            world.cluster.pass(Millis(1000));
+            world.turns();
+        }
+        for count in [count, 5, 2] {
+            world.commit(&[(WEB, &web("bad", count))]);
+            settle(&mut world);
+            world.says(WEB, "Degraded RolledBack");
+            let state = &world.cluster.state;
+            let object = &state.objects[&key(WEB)];
+            let live = state.live_tasks_of(object.workload.unwrap());
+            let running = Vec::from_iter(live.map(|it| it.template_id()));
+            assert_eq!(
+                running,
+                object.history[0].template_ids.repeat(count as usize)
+            );
+            assert!(old.iter().all(|it| world.tasks(WEB).contains(it)));
+        }
+        world.commit(&[(WEB, &web("fixed", 2))]);
+        settle(&mut world);
+        world.says(WEB, "Healthy");
+    }
 }

@@ -23,6 +23,8 @@ pub(crate) const SLOTS_PER_GROUP: u32 = 100;
 /// updates and recovery.
 #[derive(Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
+#[schemars(extend("x-kelson-counts" = ["/groups/*/count"]))]
+#[schemars(extend("x-kelson-release" = ["/tasks/*/group", "/tasks/*/name", "/tasks/*/peers"]))]
 #[schemars(extend("x-kelson-completes" = {"goal": ["finish", "once"]}))]
 // A promotion replaces every task of the group, so `ROLE` never changes under a task.
 #[schemars(extend("x-kelson-restart-in-place" = {

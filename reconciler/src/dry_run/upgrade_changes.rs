@@ -26,6 +26,7 @@ struct Subject<'a> {
     templates: Vec<TaskTemplate>,
     route: Option<RouteSpec>,
     is_routed: bool,
+    is_rolled_back: bool,
     /// What its source may do.
     tenancy: Option<Tenancy>,
 }
@@ -75,6 +76,11 @@ impl Subject<'_> {
 type Change = (&'static str, &'static str, fn(&Subject<'_>) -> bool);
 
 const CHANGES: &[Change] = &[
+    (
+        "a Service that is rolled back automatically runs the number of instances in git",
+        "check `instances` in its manifest",
+        |it| it.is("Service") && it.is_rolled_back,
+    ),
     (
         "dynamic ports accept connections only from the cluster",
         "for clients outside the cluster, add a Route or set `publish: node`",
@@ -305,6 +311,7 @@ fn warnings(live: &Mirror, kinds: &Kinds) -> Vec<Fault> {
             spec,
             route: route_of(key, &object.spec),
             is_routed: routed.contains(&(key.namespace.clone(), key.name.clone())),
+            is_rolled_back: object.quarantined,
             tenancy: object.source.as_deref().and_then(|it| live.tenancy(it)),
         };
         for ((.., applies), keys) in CHANGES.iter().zip(&mut affected) {
