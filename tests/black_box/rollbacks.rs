@@ -26,14 +26,16 @@ fn wait_until_applied(cluster: &Cluster, revision: &str) {
 }
 
 #[test]
-fn an_undo_is_not_drift_and_ends_only_with_a_commit_of_its_workload() {
+fn an_undo_is_not_drift_and_ends_only_with_a_new_release() {
     let web = |text| service("web").instances(1).text(text);
     let (cluster, _) = Cluster::with(&[("web", web("good"))]);
     let bad = cluster.commit("web", &web("bad"));
     cluster.dev.settle(&bad).unwrap();
     assert!(run(&cluster, "rollout abort web -n shop", 5).contains(Code::RollbackRefused.id()));
     assert!(run(&cluster, "rollout undo web -n shop", 1).contains("/spec/run/args"));
-    run(&cluster, "rollout undo web -n shop --reason leaks --yes", 0);
+    let undo = "rollout undo web -n shop --reason leaks --yes --release";
+    assert!(run(&cluster, &format!("{undo} 1"), 5).contains("now runs release 2"));
+    run(&cluster, &format!("{undo} 2"), 0);
     let unrelated = cluster.commit("api", &service("api").instances(0));
     run(
         &cluster,
@@ -52,17 +54,30 @@ fn an_undo_is_not_drift_and_ends_only_with_a_commit_of_its_workload() {
         )
         .contains("leaks")
     );
-    cluster
-        .repo
-        .write(&file("web"), web("bad").instances(2).yaml())
-        .unwrap();
-    assert!(run(&cluster, "plan", 0).contains("shop/web is rolled back"));
+    wait_until_applied(&cluster, &cluster.commit("web", &web("bad").instances(2)));
+    run(&cluster, "wait web -n shop", 0);
+    assert_eq!(cluster.answers("Service/web"), ["good", "good"]);
+    assert!(run(&cluster, "rollout undo web -n shop --to 2 --yes", 5).contains("--anyway"));
     cluster
         .dev
         .settle(&cluster.commit("web", &web("fixed")))
         .unwrap();
     assert_eq!(cluster.answers("Service/web"), ["fixed"]);
-    assert!(run(&cluster, "rollout history web -n shop", 0).contains("rollback to 1"));
+    let history = run(&cluster, "rollout history web -n shop", 0);
+    let undone = history.lines().find(|it| it.contains("rolled back"));
+    assert!(undone.unwrap().contains(&format!("{bad:.7}")), "{history}");
+}
+
+#[test]
+fn trace_and_rollback_pass_over_a_commit_that_only_scales() {
+    let web = |text| service("web").instances(0).text(text);
+    let (cluster, first) = Cluster::with(&[("web", web("good"))]);
+    let bad = cluster.commit("web", &web("bad"));
+    cluster.dev.settle(&bad).unwrap();
+    wait_until_applied(&cluster, &cluster.commit("web", &web("bad").instances(1)));
+    assert!(run(&cluster, "trace web -n shop", 0).contains(&format!("{bad:.7}")));
+    let plan = run(&cluster, "rollback --reason x --dry-run", 0);
+    assert!(plan.contains(&format!("returning to {first:.7}")), "{plan}");
 }
 
 #[test]

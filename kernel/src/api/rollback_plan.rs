@@ -1,8 +1,9 @@
 //! Chooses the revision that undoes a source's last change, and derives the plan from its history.
 //!
-//! The target is the revision before that change. An older one is chosen only if an object of that
-//! change had failed there too; failures of other objects do not matter. No repository is read, so
-//! a rollback can be planned while the forge or a registry is down.
+//! Commits that only scale do not count as a change. The target is the revision before it.
+//! An older one is chosen only if an object of that change had failed there too; failures of other
+//! objects do not matter. No repository is read, so a rollback can be planned while the forge or a
+//! registry is down.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -142,6 +143,25 @@ fn is_unproven(state: &State, change: &Change) -> bool {
     })
 }
 
+/// Whether a change sets nothing but the counts of a workload.
+fn is_scaling(state: &State, change: &Change) -> bool {
+    let reader = state.template_reader(&change.object);
+    let is_count = |it: &String| {
+        it.strip_prefix("/spec")
+            .is_some_and(|it| reader.is_count(it))
+    };
+    // The history lists a whole list as one field, so a count in it shows only in the generations.
+    let has_same_rest = || {
+        let object = state.objects.get(&change.object)?;
+        let before = object.generation_of(change.generation.checked_sub(1)?)?;
+        let after = object.generation_of(change.generation)?;
+        Some(reader.with_counts(&before.spec, &after.spec) == after.spec)
+    };
+    change.operation == Operation::Changed
+        && !change.fields.is_empty()
+        && (change.fields.iter().all(is_count) || has_same_rest() == Some(true))
+}
+
 /// Plans the rollback of a source.
 pub(super) fn plan(state: &State, source: &str) -> Option<WithWarnings<RollbackTarget>> {
     let stack = deployments(
@@ -151,7 +171,15 @@ pub(super) fn plan(state: &State, source: &str) -> Option<WithWarnings<RollbackT
             .map(AsRef::as_ref)
             .filter(|it| it.source == source),
     );
-    let position = stack.iter().rposition(|it| !it.changes.is_empty())?;
+    let does_more_than_scale = |it: &Deployment<'_>| {
+        it.omitted > 0 || it.changes.iter().any(|change| !is_scaling(state, change))
+    };
+    // The first revision has no predecessor to return to.
+    let position = stack
+        .iter()
+        .rposition(does_more_than_scale)
+        .filter(|it| *it > 0);
+    let position = position.or_else(|| stack.iter().rposition(|it| !it.changes.is_empty()))?;
     let (earlier, last) = (stack.get(..position)?, stack.get(position)?);
     let target = newest_working(state, earlier, last).or(position.checked_sub(1))?;
     let undone = stack.get(target + 1..)?;

@@ -53,13 +53,13 @@ fn volumes<'a>(templates: impl Iterator<Item = &'a Arc<TaskTemplate>>) -> BTreeS
     all
 }
 
-/// Warns if reverting these changes ends a `kelson rollout undo` of their object.
+/// Warns if reverting these changes ends a rollback of their object, by changing its release.
 pub(super) fn ended_undo(object: &Object, reverted: &[&Change]) -> Option<String> {
     let status = &object.rollback.as_ref()?.status;
-    let mut fields = reverted.iter().flat_map(|it| &it.fields);
-    fields.any(|it| it.starts_with("/spec")).then(|| {
+    let is_release = |it: &&Change| it.release == it.generation || it.release == 0;
+    reverted.iter().any(is_release).then(|| {
         format!(
-            "this ends the undo of {} ({status}); unpinning deploys the version in git again",
+            "this ends the undo of {} ({status}); unpinning deploys the release in git again",
             object.key
         )
     })

@@ -216,7 +216,15 @@ impl Kernel {
         if self.state().cluster_version < RELEASES_SINCE {
             match &mut command {
                 Command::Stage(stage) => stage.objects.iter_mut().for_each(|it| it.commits.clear()),
-                Command::UndoRollout(undo) => (undo.release, undo.anyway) = (0, false),
+                Command::UndoRollout(undo) => {
+                    let state = self.state();
+                    let running = state.objects.get(&undo.object).map(|it| it.release());
+                    if undo.release != 0 && Some(undo.release) != running {
+                        // No object has this generation, so the request is refused as stale.
+                        undo.generation = 0;
+                    }
+                    (undo.release, undo.anyway) = (0, false);
+                }
                 _ => {}
             }
         }

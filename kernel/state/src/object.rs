@@ -57,7 +57,7 @@ pub struct Object {
     pub history: Vector<Arc<Generation>>,
     /// The generation that its scheduler last declared good; 0: none.
     pub good_generation: u64,
-    /// A specification that is not tried again until git changes it.
+    /// A generation that its scheduler has rolled back.
     pub quarantine: Option<Quarantine>,
     /// The status that its scheduler last reported.
     pub status: Status,

@@ -57,7 +57,8 @@ pub use self::node_conditions::{
 pub use self::promotion::explain_promotion;
 pub use self::wording::{describe_volume, line, short_list, short_object_list};
 pub use self::workload_record::{
-    HIGH_ERROR_RATE, explain_restarts, explain_rollback, explain_symptom, workload_record,
+    HIGH_ERROR_RATE, explain_restarts, explain_rollback, explain_symptom, with_blamed_release,
+    workload_record,
 };
 
 /// `GET /v1/status` for a namespace or all of them. The caller fills `objects` with a page of rows.

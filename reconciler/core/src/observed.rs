@@ -55,7 +55,7 @@ pub struct ObservedObject {
     /// The author of the last change.
     #[serde(default)]
     pub changed_by: Option<Principal>,
-    /// Whether the newest generation was rolled back and is not tried again until git changes it.
+    /// Whether the release in git was rolled back.
     #[serde(default)]
     pub quarantined: bool,
     /// Whether the kernel has no record of what git specified when the object was last accepted.

@@ -107,7 +107,13 @@ fn changes(event: &Happening) -> String {
             Operation::Renamed => "renamed",
             Operation::Formerly => "formerly",
         };
-        format!("{done} {}", change.object)
+        match &change.commit {
+            Some(it) => {
+                let commit = it.revision.short();
+                format!("{done} {} ({commit} by {})", change.object, it.author)
+            }
+            None => format!("{done} {}", change.object),
+        }
     });
     let mut named: Vec<String> = named.collect();
     let unnamed = event.changes.iter().skip(MAX_LISTED_CHANGES);

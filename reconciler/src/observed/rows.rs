@@ -35,7 +35,7 @@ pub(crate) fn object(json: &str, known: Option<&Spec>) -> Result<(ObservedObject
         Some(known) => known.clone(),
         None => serde_json::from_str(row.spec.get())?,
     };
-    // A user's rollback is planned like an automatic one: git's specification is accepted but has
+    // A rollback is planned like a quarantine: git's specification is accepted but has
     // failed. So it is not applied again, its dependents wait, and its revision is not promoted.
     let is_rolled_back = row.rejected_spec.is_some();
     if let Some(rejected) = row.rejected_spec.take() {

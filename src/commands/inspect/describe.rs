@@ -188,10 +188,8 @@ fn render(
             ));
         }
         if let Some(origin) = &row.origin {
-            let revision = row
-                .revision
-                .as_deref()
-                .map_or("no revision", status_verb::short_revision);
+            let revision = status_verb::running_commit(row);
+            let revision = revision.map_or("no revision", status_verb::short_revision);
             text.push_str(&format!(
                 "  from {}:{} at {revision}\n",
                 sanitize(&origin.file),
@@ -225,12 +223,9 @@ fn render(
                 palette,
             ));
         }
-        if record.revisions.iter().any(|it| it.info.is_some()) {
-            text.push_str(&heading("Revisions"));
-            text.push_str(&workload_record::revisions_table(
-                &record.revisions,
-                palette,
-            ));
+        if record.releases.iter().any(|it| it.by.is_some()) {
+            text.push_str(&heading("Releases"));
+            text.push_str(&workload_record::releases_table(&record.releases, palette));
         }
     }
     if !description.drift.is_empty() {

@@ -258,9 +258,7 @@ pub(crate) fn table(report: &StatusReport, is_wide: bool, palette: Palette) -> S
         ];
         if is_wide {
             row.push(object.generation.to_string().into());
-            row.push(Cell::optional(
-                object.revision.as_deref().map(short_revision),
-            ));
+            row.push(Cell::optional(running_commit(object).map(short_revision)));
             row.push(Cell::optional(
                 object
                     .origin
@@ -409,6 +407,12 @@ fn render_waiting(source: &SourceStatus, palette: Palette) -> String {
         text.push_str("more objects are waiting; see -o json\n");
     }
     text
+}
+
+/// The commit that made the release which runs or, if that is unknown, the accepted revision.
+pub(crate) fn running_commit(object: &ObjectStatus) -> Option<&str> {
+    let commit = object.release.as_ref().and_then(|it| it.commit.as_ref());
+    commit.map(|it| it.as_str()).or(object.revision.as_deref())
 }
 
 /// The first seven digits of a revision.

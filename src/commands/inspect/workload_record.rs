@@ -1,27 +1,47 @@
-//! Renders the revisions and failures of a workload.
+//! Renders the releases and failures of a workload.
 
 use kelson_model::object::ObjectKey;
-use kelson_model::workload_record::{FailureRow, WorkloadRevision};
+use kelson_model::release::{ReleaseState, ReleaseView};
+use kelson_model::workload_record::FailureRow;
 
-use crate::output::{Cell, Palette, Table, age, now, sanitize};
+use crate::output::{Cell, Palette, Table, Tint, age, now, sanitize};
 
-/// The revisions, oldest first.
-pub(crate) fn revisions_table(revisions: &[WorkloadRevision], palette: Palette) -> String {
-    let mut table = Table::new(["GENERATION", "AGE", "REVISION", "BY", "CAUSE"]);
-    for revision in revisions.iter().rev() {
-        let info = revision.info.as_ref();
+/// The releases, oldest first.
+pub(crate) fn releases_table(releases: &[ReleaseView], palette: Palette) -> String {
+    let mut table = Table::new(["RELEASE", "STATE", "AGE", "BY", "COMMITS"]);
+    for release in releases.iter().rev() {
+        let earlier = release.commits.iter().skip(1).map(|it| &it.revision);
+        let commits = Vec::from_iter(
+            release
+                .commit()
+                .into_iter()
+                .chain(earlier)
+                .map(|it| it.short()),
+        );
         table.push([
-            Cell::plain(revision.generation.to_string()),
-            Cell::optional(info.map(|it| age(&it.at.to_string(), now()))),
-            Cell::optional(info.and_then(|it| Some(it.revision.as_ref()?.short()))),
-            Cell::optional(info.map(|it| it.by.actor.as_str())),
-            Cell::optional(info.map(|it| match it.restores {
-                Some(generation) => format!("rollback to {generation}"),
-                None => format!("{:?}", it.cause).to_lowercase(),
-            })),
+            Cell::plain(release.number.to_string()),
+            match release.state {
+                ReleaseState::Current => Cell::new("current", Tint::Good),
+                ReleaseState::Superseded => Cell::plain("superseded"),
+                ReleaseState::Incomplete => Cell::plain("incomplete"),
+                ReleaseState::RolledBack => Cell::new("rolled back", Tint::Bad),
+            },
+            Cell::optional(release.at.as_ref().map(|it| age(it, now()))),
+            Cell::optional(release.by.as_ref().map(|it| it.actor.as_str())),
+            Cell::optional((!commits.is_empty()).then(|| commits.join(" "))),
         ]);
     }
     table.render(palette)
+}
+
+/// A release with its commit and author: `release 4 (1a2b3c4 by Ada)`.
+pub(crate) fn describe_release(release: &ReleaseView) -> String {
+    let origin = match (release.commit(), &release.by) {
+        (Some(commit), Some(by)) => format!(" ({} by {})", commit.short(), by.actor),
+        (None, Some(by)) => format!(" (by {})", by.actor),
+        (_, None) => String::new(),
+    };
+    sanitize(&format!("release {}{origin}", release.number))
 }
 
 /// The failures, oldest first, and the command that prints the log of the last one.

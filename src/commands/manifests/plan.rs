@@ -90,7 +90,6 @@ pub(crate) async fn run(arguments: &Plan, context: &Context) -> Result<Exit> {
             "cannot check whether history was rewritten: {error}"
         ));
     }
-    warn_of_rolled_back(&draft);
     if let Some(file) = &arguments.out {
         let planned = (&arguments.place, draft.desired.revision.as_ref());
         super::apply::save(file, &draft.plan, planned, &draft.record, &draft.mirror)?;
@@ -141,22 +140,7 @@ async fn plan_related(
         ..PlanOptions::default()
     };
     let draft = draft(planner, None, options, client).await?;
-    warn_of_rolled_back(&draft);
     complete(planner, draft, client, context).await
-}
-
-fn warn_of_rolled_back(draft: &Draft) {
-    for step in draft.plan.all_steps().filter(|it| !it.is_drift) {
-        let is_rolled_back =
-            (draft.mirror.objects().get(&step.object)).is_some_and(|it| it.quarantined);
-        if is_rolled_back && !step.fields.is_empty() {
-            eprint_line(&format!(
-                "warning: {} is rolled back; a change to its spec also redeploys the rest of the \
-                 version in git",
-                step.object
-            ));
-        }
-    }
 }
 
 /// Plans the manifests, or `files` in their place, with the tags of their images resolved.

@@ -27,11 +27,11 @@ enum RolloutAction {
     Pause(WorkloadArgument),
     /// Resume a paused rollout
     Resume(WorkloadArgument),
-    /// Stop a rollout in progress, and return to the version that it replaces
+    /// Stop a rollout in progress, and return to the release that it replaces
     Abort(Abort),
-    /// Return a workload to its previous version, until a commit changes it
+    /// Return a workload to its previous release, until git has a new one
     Undo(Undo),
-    /// List the generations that a workload can return to
+    /// List the releases of a workload, with their commits
     History(RolloutHistory),
 }
 

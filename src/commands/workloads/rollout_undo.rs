@@ -1,9 +1,10 @@
-//! `kelson rollout undo`, `abort` and `history`: returns one workload to an earlier version.
+//! `kelson rollout undo`, `abort` and `history`: returns one workload to an earlier release.
 
 use anyhow::Result;
 use clap::Args;
 use kelson_api_client::object_query;
 use kelson_kernel::api::WithWarnings;
+use kelson_model::release::ReleaseState;
 use kelson_model::request::Request;
 use kelson_model::rollback::{UndoPlan, UndoRollout};
 use kelson_model::text::pluralize;
@@ -11,47 +12,53 @@ use kelson_model::workload_record::WorkloadRecordView;
 use serde_json::json;
 
 use crate::commands::gitops::rollback::{render_fields, render_warnings};
-use crate::commands::inspect::workload_record::revisions_table;
+use crate::commands::inspect::workload_record::{describe_release, releases_table};
 use crate::commands::options::target::Target;
 use crate::context::Context;
 use crate::exit::Exit;
-use crate::output::{eprint_line, print, sanitize};
+use crate::output::{eprint_line, print};
+
+/// The arguments that `undo` and `abort` share.
+#[derive(Debug, Args)]
+struct Subject {
+    /// The workload
+    #[arg(value_name = "[KIND/]NAME")]
+    object: Target,
+    /// Refuse unless this release runs [default: the one in the plan]
+    #[arg(long, value_name = "RELEASE", value_parser = clap::value_parser!(u64).range(1..))]
+    release: Option<u64>,
+    /// Restore a release that was rolled back; an administrator also overrides Policies
+    #[arg(long)]
+    anyway: bool,
+}
 
 /// The arguments of `rollout undo`.
 #[derive(Debug, Args)]
 pub(super) struct Undo {
-    /// The workload
-    #[arg(value_name = "[KIND/]NAME")]
-    object: Target,
+    #[command(flatten)]
+    subject: Subject,
     /// Reason to record
     #[arg(long, value_name = "TEXT")]
     reason: Option<String>,
-    /// A generation from `kelson rollout history` [default: the previous version]
-    #[arg(long, value_name = "GENERATION")]
+    /// A release from `kelson rollout history` [default: the previous one]
+    #[arg(long, value_name = "RELEASE")]
     to: Option<u64>,
     /// Roll back; without this flag, only the plan is shown
     #[arg(long)]
     yes: bool,
-    /// Override a Policy that denies the change; needs an administrator
-    #[arg(long)]
-    anyway: bool,
 }
 
 /// The arguments of `rollout abort`.
 #[derive(Debug, Args)]
 pub(super) struct Abort {
-    /// The workload
-    #[arg(value_name = "[KIND/]NAME")]
-    object: Target,
+    #[command(flatten)]
+    subject: Subject,
     /// Reason to record
     #[arg(long, value_name = "TEXT", default_value = "the rollout was aborted")]
     reason: String,
     /// Accepted as for `undo`; an abort needs no confirmation
     #[arg(long = "yes", hide = true)]
     _yes: bool,
-    /// Override a Policy that denies the change; needs an administrator
-    #[arg(long)]
-    anyway: bool,
 }
 
 /// The arguments of `rollout history`.
@@ -64,40 +71,39 @@ pub(super) struct RolloutHistory {
 
 pub(super) async fn undo(arguments: &Undo, context: &Context) -> Result<Exit> {
     let to = arguments.to.map(|it| it.to_string());
+    let selection = to.as_deref().map(|it| ("to", it));
     let reason = arguments.reason.as_deref().unwrap_or_default();
     roll_back(
         context,
-        &arguments.object,
-        to.as_deref().map(|it| ("to", it)),
+        &arguments.subject,
+        selection,
         reason,
         arguments.yes,
-        arguments.anyway,
     )
     .await
 }
 
 pub(super) async fn abort(arguments: &Abort, context: &Context) -> Result<Exit> {
+    let selection = Some(("abort", "true"));
     roll_back(
         context,
-        &arguments.object,
-        Some(("abort", "true")),
+        &arguments.subject,
+        selection,
         &arguments.reason,
         true,
-        arguments.anyway,
     )
     .await
 }
 
 async fn roll_back(
     context: &Context,
-    target: &Target,
+    subject: &Subject,
     selection: Option<(&'static str, &str)>,
     reason: &str,
     is_confirmed: bool,
-    anyway: bool,
 ) -> Result<Exit> {
     let client = context.client().await?;
-    let key = target.find_workload(&client, context).await?;
+    let key = subject.object.find_workload(&client, context).await?;
     let query = Vec::from_iter(object_query(&key).into_iter().chain(selection));
     let preview: WithWarnings<UndoPlan> = client.get_as("/v1/plan/undo", &query).await?;
     let plan = &preview.plan;
@@ -106,13 +112,14 @@ async fn roll_back(
         let undo = UndoRollout {
             object: key.clone(),
             generation: plan.generation,
+            release: subject.release.unwrap_or(plan.release),
             to: plan.target.generation,
+            anyway: subject.anyway,
             reason: reason.to_owned(),
-            release: 0,
-            anyway: false,
         };
+        let request = Request::UndoRollout(undo);
         generation = client
-            .submit_edit(Request::UndoRollout(undo), anyway)
+            .submit_edit(request, subject.anyway)
             .await?
             .generation;
     }
@@ -121,31 +128,31 @@ async fn roll_back(
         render(plan) + &render_warnings(&preview.warnings)
     })?;
     if !is_confirmed {
-        eprint_line("nothing was changed; add --yes to roll back");
+        let state = plan.restores.as_ref().map(|it| it.state);
+        let (why, anyway) = match state == Some(ReleaseState::RolledBack) {
+            true => ("that release was rolled back, so ", " --anyway"),
+            false => ("", ""),
+        };
+        eprint_line(&format!(
+            "nothing was changed; {why}add --release {} --yes{anyway} to restore it",
+            plan.release
+        ));
         return Ok(Exit::CheckFailed);
     }
     let wait = format!("kelson wait {}/{} -n {}", key.kind, key.name, key.namespace);
     eprint_line(&format!(
-        "rolling back until a commit changes {key}; `{wait}` waits for its tasks"
+        "rolling back until git has a new release of {key}; `{wait}` waits for its tasks"
     ));
     Ok(Exit::Success)
 }
 
 fn render(plan: &UndoPlan) -> String {
-    let info = plan.target.info.as_ref();
-    let origin = info.and_then(|it| {
-        Some(format!(
-            " ({} by {})",
-            it.revision.as_ref()?.short(),
-            it.by.actor
-        ))
-    });
+    let target = plan.restores.as_ref().map(describe_release);
     format!(
-        "Return {} from generation {} to {}{}, replacing {}:\n{}",
+        "Return {} from release {} to {}, replacing {}:\n{}",
         plan.object,
-        plan.generation,
-        plan.target.generation,
-        sanitize(&origin.unwrap_or_default()),
+        plan.release,
+        target.unwrap_or_else(|| format!("generation {}", plan.target.generation)),
         pluralize(plan.replaced_tasks as u64, "task"),
         render_fields(&plan.fields)
     )
@@ -158,7 +165,7 @@ pub(super) async fn history(arguments: &RolloutHistory, context: &Context) -> Re
         .get_as("/v1/object/record", &object_query(&key))
         .await?;
     print(context.format(), &record, |_| {
-        revisions_table(&record.revisions, context.palette())
+        releases_table(&record.releases, context.palette())
     })?;
     Ok(Exit::Success)
 }

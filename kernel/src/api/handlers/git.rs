@@ -7,7 +7,8 @@ use std::time::Duration;
 use axum::Extension;
 use axum::extract::{Query, State as Shared};
 use axum::http::Uri;
-use kelson_model::id::{AgentId, TaskId};
+use kelson_model::history::Outcome;
+use kelson_model::id::{AgentId, Revision, TaskId};
 use kelson_model::repository::RevisionPlan;
 use kelson_state::State;
 use kelson_state::authz::Requester;
@@ -48,7 +49,8 @@ struct CommitsQuery {
 struct DiffQuery {
     /// The source's full name.
     source: String,
-    /// A branch or commit hash; by default the parent of `to`.
+    /// A branch or commit hash; by default the revision that was applied before `to`, or its
+    /// parent if it was never applied.
     from: Option<String>,
     /// A branch or commit hash.
     to: String,
@@ -114,10 +116,21 @@ pub(crate) async fn diff(
     uri: Uri,
 ) -> HttpResult {
     let DiffQuery { source, from, to } = parse(&uri)?;
+    let from = from.or_else(|| applied_before(&kernel.state(), &source, &to));
     let diff = run(&kernel, &port, who, source, &RENDERINGS, |git, call| {
         git.diff(call, from, to)
     });
     reply(diff.await?)
+}
+
+/// The revision that a source had applied when it first applied the one with this hash.
+fn applied_before(state: &State, source: &str, hash: &str) -> Option<String> {
+    let rows = state.history.iter();
+    let rows = rows.filter(|it| it.source == source && it.outcome == Outcome::Applied);
+    let applied = Vec::from_iter(rows.filter_map(|it| it.revision.as_ref()));
+    let is_named = |it: &&Revision| hash.len() >= 7 && it.as_str().starts_with(hash);
+    let position = applied.iter().position(is_named)?;
+    Some(applied.get(position.checked_sub(1)?)?.to_string())
 }
 
 pub(crate) async fn plan(

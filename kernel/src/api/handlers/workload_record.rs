@@ -1,4 +1,4 @@
-//! Serves a workload's record, and plans its return to an earlier generation.
+//! Serves a workload's record, and plans its return to an earlier release.
 
 use axum::extract::State as Shared;
 use axum::http::StatusCode;
@@ -21,7 +21,7 @@ pub(crate) async fn undo_plan(Shared(kernel): Shared<Kernel>, params: QueryParam
         (Some(Ok(generation)), false) => UndoTarget::Generation(generation),
         (Some(_), _) => {
             return Err(HttpError::bad_request(
-                "`to` must be a generation, and cannot be combined with `abort`",
+                "`to` must be the number of a release, and cannot be combined with `abort`",
             ));
         }
     };

@@ -196,7 +196,7 @@ impl<'a> Collector<'a> {
             object: only.map(|it| it.object.clone()),
             generation: only.map(|it| it.generation),
             by: user(&row.by),
-            commit: commit_of(row).filter(|_| {
+            commit: commit_of(row, &changes).filter(|_| {
                 category == Category::Commit && (is_readable || is_own || !changes.is_empty())
             }),
             changes: changes.into_iter().take(MAX_CHANGES).cloned().collect(),
@@ -351,13 +351,24 @@ fn agent_in(message: &str) -> Option<AgentId> {
         .find_map(|it| it.parse().ok())
 }
 
-fn commit_of(row: &Happening) -> Option<Commit> {
-    let is_author = row.by.via == "git" && row.by != Principal::reconciler();
+/// The commit behind these changes of a row, preferring a release; otherwise the row's revision.
+fn commit_of(row: &Happening, changes: &[&Change]) -> Option<Commit> {
+    let releases = changes.iter().filter(|it| it.release == it.generation);
+    let (revision, author) = match releases.chain(changes).find_map(|it| it.commit.as_ref()) {
+        Some(commit) => (&commit.revision, Some(&commit.author)),
+        None => {
+            // The row's author made the newest commit that changed an object.
+            let is_author = row.by.via == "git"
+                && row.by != Principal::reconciler()
+                && row.changes.iter().all(|it| it.commit.is_none());
+            (row.revision.as_ref()?, is_author.then_some(&row.by.actor))
+        }
+    };
     Some(Commit {
         source: row.source.clone(),
-        revision: row.revision.clone()?,
+        revision: revision.clone(),
         subject: None,
-        author: is_author.then(|| row.by.actor.clone()),
+        author: author.cloned(),
     })
 }
 
@@ -367,6 +378,10 @@ fn describe_changes(changes: &[&Change]) -> String {
         match change.operation {
             Operation::Created => format!("created {object}"),
             Operation::Changed if change.fields.is_empty() => format!("changed {object}"),
+            Operation::Changed if change.release == generation => format!(
+                "changed {object} to release {generation} ({})",
+                change.fields.join(", ")
+            ),
             Operation::Changed => format!(
                 "changed {object} to generation {generation} ({})",
                 change.fields.join(", ")
@@ -384,41 +399,39 @@ fn describe_changes(changes: &[&Change]) -> String {
     parts.join("; ")
 }
 
-/// Gives each problem of a generation the commit that created it, even if that is older than the
-/// period.
+/// Gives each problem of a generation the commit that made its release, even if that is older than
+/// the period.
 fn link_commits(selection: &Selection, entries: &mut [Entry]) {
-    let mut origins = BTreeMap::<_, Vec<&Happening>>::new();
-    for row in selection
-        .state
-        .history
-        .iter()
-        .filter(|it| it.outcome == Outcome::Applied)
-    {
-        for change in row
-            .changes
-            .iter()
-            .filter(|it| it.operation.creates_generation())
-        {
-            origins
-                .entry((&change.object, change.generation))
-                .or_default()
-                .push(row);
+    let mut origins = BTreeMap::<_, Vec<(&Happening, &Change)>>::new();
+    for row in &selection.state.history {
+        for change in &row.changes {
+            if change.operation.creates_generation() {
+                let rows = origins.entry((&change.object, change.generation));
+                rows.or_default().push((row, change));
+            }
         }
     }
-    for entry in entries
-        .iter_mut()
-        .filter(|it| matches!(it.category, Category::Failure | Category::Errors))
-    {
-        let Some(rows) = entry
-            .object
-            .as_ref()
-            .zip(entry.generation)
-            .and_then(|it| origins.get(&it).cloned())
-        else {
+    let is_problem = |it: &&mut Entry| matches!(it.category, Category::Failure | Category::Errors);
+    for entry in entries.iter_mut().filter(is_problem) {
+        let Some((key, generation)) = entry.object.as_ref().zip(entry.generation) else {
             continue;
         };
         // An object that is deleted and created again repeats its generations.
-        let origin = rows.iter().rfind(|it| it.at <= entry.at).or(rows.first());
-        entry.commit = origin.and_then(|it| commit_of(it));
+        let origin = |generation: u64| {
+            let rows = origins.get(&(key, generation))?;
+            let before = rows.iter().rfind(|(row, _)| row.at <= entry.at);
+            before.or(rows.first()).copied()
+        };
+        let recorded = origin(generation).map(|(_, change)| change.release);
+        let retained = || {
+            let object = selection.state.objects.get(key)?;
+            Some(object.generation_of(generation)?.release())
+        };
+        let release = recorded.filter(|it| *it > 0).or_else(retained);
+        let start = release.and_then(origin).or_else(|| origin(generation));
+        let commit = start
+            .filter(|(row, _)| row.outcome == Outcome::Applied)
+            .and_then(|(row, change)| commit_of(row, &[change]));
+        entry.commit = commit;
     }
 }

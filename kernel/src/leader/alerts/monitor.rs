@@ -206,6 +206,7 @@ impl Monitor {
             (None, AlertSeverity::Warning) if !condition::is_degraded(&status) => {
                 let why = self.latent_problem(state, object)?;
                 let text = format!("needs attention ({}): {}", why.reason, why.message);
+                let text = report::with_blamed_release(object, &text);
                 return Some(transition(Some(&why.reason), text));
             }
             (None, AlertSeverity::Warning) => {
@@ -224,7 +225,11 @@ impl Monitor {
             }
         };
         let parts = Vec::from_iter([summary].into_iter().chain(status.message.clone()));
-        Some(transition(reason, parts.join(": ")))
+        let text = match reason {
+            Some(_) => report::with_blamed_release(object, &parts.join(": ")),
+            None => parts.join(": "),
+        };
+        Some(transition(reason, text))
     }
 }
 

@@ -130,7 +130,7 @@ fn plan_object(
             plan.report.push(line(
                 &desired.key,
                 SkipReason::RolledBack,
-                "its newest version failed and was rolled back; it is tried again when git changes it",
+                "it is rolled back until git has a new release",
             ));
         } else if live.origin.as_ref() != Some(&desired.origin)
             || live.by_hand.is_some()

@@ -10,6 +10,7 @@ use kelson_model::id::Digest;
 use kelson_model::object::{DesiredObject, ObjectKey, PrunePolicy};
 use kelson_model::overrides::Order;
 use kelson_model::reason::HoldReason;
+use kelson_model::release::CommitRef;
 use kelson_model::request::{Accept, Refusal};
 use kelson_model::source::{Pruned, Release, SourceRecord};
 use kelson_model::time::WallTime;
@@ -184,6 +185,13 @@ pub(crate) fn apply(
             .filter(|key| !new_owners.contains_key(key))
             .count()
     );
+    let blamed = changes.iter().filter_map(|it| it.commit.as_ref());
+    let message = match blamed.min_by_key(|it| it.author != context.principal.actor) {
+        Some(CommitRef { revision, author }) if *revision != command.revision => {
+            format!("{message}, with {} by {author}", revision.short())
+        }
+        Some(_) | None => message,
+    };
     // The recorded health describes the previous objects, not changed ones.
     let is_same = !is_new && (changes.is_empty() || outcome == Outcome::Restored);
     if is_new || !changes.is_empty() {

@@ -283,7 +283,7 @@ fn what_git_takes_over_from_a_hand_ends_the_quarantine() {
 }
 
 #[test]
-fn ten_generations_are_kept_beside_the_good_one() {
+fn ten_generations_are_kept_beside_the_good_one_and_the_start_of_their_release() {
     let mut world = World::new();
     let web = service("web");
     let workload = world.serve(&web, spec("a", 1));
@@ -306,7 +306,8 @@ fn ten_generations_are_kept_beside_the_good_one() {
     };
     assert!(world.operate("default", vec![good]).is_empty());
     world.serve(&web, spec("a", 15));
-    assert_eq!(kept(&world), [6, 7, 8, 9, 10, 11, 12, 13, 14, 15]);
+    // The first one began the release.
+    assert_eq!(kept(&world), [1, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15]);
 }
 
 #[test]

@@ -1,6 +1,7 @@
 //! Task status, messages and stops.
 
 mod record_statuses;
+mod releases;
 mod restart_workload;
 mod retention;
 pub(crate) mod scale;

@@ -187,16 +187,16 @@ fn the_rollback_of_a_version_without_a_policy_resumes_autoscaling() {
 }
 
 #[test]
-fn an_undo_removes_the_policy_only_if_it_replaces_no_task() {
-    for (command, expected) in [("b", 7), ("a", 1)] {
-        let mut world = world_with(CLUSTER_VERSION, &json!({"x-kelson-autoscale": true}));
+fn an_undo_keeps_the_policy_until_git_removes_it() {
+    for version in [4, CLUSTER_VERSION] {
+        let mut world = world_with(version, &json!({"x-kelson-autoscale": true}));
         world.serve(&service("web"), spec("a", 1));
-        let workload = world.serve(&service("web"), autoscaled(command, 0, 20));
+        let workload = world.serve(&service("web"), autoscaled("b", 0, 20));
         world.done(scale(workload, 1, 7));
         world.done(undo("web", 2, 1));
-        assert_eq!(count(&world), expected);
-        world.serve(&service("web"), spec("a", 1));
-        assert_eq!(count(&world), 1);
+        assert_eq!(count(&world), 7);
+        world.serve(&service("web"), spec("b", 3));
+        assert_eq!(count(&world), 3);
     }
 }
 

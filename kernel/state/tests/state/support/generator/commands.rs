@@ -197,7 +197,10 @@ generators! { it;
         object: it.key(),
         generation: it.generation(),
         to: it.generation().saturating_sub(it.one_of([1, 1, 2])),
-        reason: String::new(), release: 0, anyway: false, };
+        reason: String::new(),
+        release: 0,
+        anyway: false,
+    };
     Scale 8 => Scale { changes: vec![it.scale()] };
     RecordTaskMessages 2 => RecordTaskMessages {
         agent: it.host(),
