@@ -428,6 +428,16 @@ impl Progress {
     }
 }
 
+/// Checks that the rollout is still where the caller saw it, if the call names that.
+fn check_seen(call: &Call, name: &str, current: u64) -> Result<(), String> {
+    match call.arguments.get(name).filter(|it| !it.is_null()) {
+        Some(seen) if seen.as_u64() != Some(current) => Err(format!(
+            "its rollout is at {name} {current}, not {seen}: review it, and retry"
+        )),
+        Some(_) | None => Ok(()),
+    }
+}
+
 /// Handles `pause`, `resume`, `promote` and reports on an analysis. `newest` is the ID of the
 /// Service's newest task.
 ///
@@ -442,6 +452,10 @@ pub(crate) fn call(
 ) -> Result<Value, String> {
     let mut progress =
         Progress::current(row, steps, turn).ok_or("no new version is being rolled out")?;
+    if call.verb != ANALYSIS {
+        check_seen(call, "generation", row.generation)?;
+        check_seen(call, "step", progress.passed.len() as u64 + 1)?;
+    }
     let message = match (call.verb.as_str(), &progress.paused_by) {
         (ANALYSIS, _) => return progress.accept_report(row, turn, call),
         ("pause", _) => {

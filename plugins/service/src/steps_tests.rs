@@ -49,6 +49,28 @@ fn crash(world: &mut World, slot: u32) {
 }
 
 #[test]
+fn a_promotion_passes_only_the_step_and_generation_that_it_names() {
+    let mut world = begun(&json!([{"share": 1}, {"share": "75%"}]));
+    world.run();
+    let generation = world.rows[&1].generation;
+    let seen = |generation: u64| json!({"generation": generation, "step": 1});
+    let stale = world.call("promote", seen(generation - 1)).unwrap_err();
+    assert!(
+        stale.contains(&format!("at generation {generation}")),
+        "{stale}"
+    );
+    world.call("promote", seen(generation)).unwrap();
+    world.run();
+    let second = world.call("promote", seen(generation)).unwrap_err();
+    assert!(second.contains("at step 2, not 1"), "{second}");
+    world.run();
+    assert_eq!(
+        (versions(&world), status(&world)),
+        (vec![200, 200, 200, 100], WAITS)
+    );
+}
+
+#[test]
 fn a_canary_waits_indefinitely_for_promotion_while_others_keep_their_version() {
     let mut world = begun(&json!([{"share": 1}, {"share": "75%"}]));
     assert!(call(&mut world, "promote").is_err(), "it is not there yet");
