@@ -37,6 +37,7 @@ pub(crate) struct Candidate {
     loaded: LoadedCommit,
     observed: Observed,
     kinds: Kinds,
+    /// The applied revision or, while a hold is undecided, the one from before it.
     applied: Option<Revision>,
     /// The created and updated objects. Empty once the revision is applied, because its later waves
     /// need no second confirmation.
@@ -60,7 +61,8 @@ impl Candidate {
             let steps = steps.filter(|it| wanted.contains(&it.kind));
             Vec::from_iter(steps.map(|it| it.object.clone()))
         };
-        let written = match record.applied.is_none() || record.applied == files.revision() {
+        let applied = record.changes_baseline().cloned();
+        let written = match applied.is_none() || applied == files.revision() {
             true => Vec::new(),
             false => {
                 // A suspended object takes its change later, with nothing left to compare.
@@ -81,7 +83,7 @@ impl Candidate {
             loaded: loaded.clone(),
             observed: observed.clone(),
             kinds: kinds.clone(),
-            applied: record.applied.clone(),
+            applied,
             written,
             deleted,
             guarded,

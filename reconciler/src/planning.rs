@@ -1,6 +1,6 @@
 //! Plans a revision against the kernel's rows. The sync loop and the CLI share this entry point.
 
-use kelson_model::declared::{ApplyMode, ApprovalMode, ForcePush, selection_digest};
+use kelson_model::declared::{ApplyMode, ApprovalMode, ForcePush};
 use kelson_model::id::Digest;
 use kelson_model::overrides::{Order, Override};
 use kelson_model::quantity::Millis;
@@ -107,9 +107,7 @@ pub fn plan_revision(
             components: &components,
             closed: closed.as_ref().map(|closed| closed.message.as_str()),
             is_behind: inputs.lineage == Lineage::Behind,
-            is_reselected: revision == record.applied.as_ref()
-                && record.pin(now).is_some()
-                && has_new_selection(record, mirror),
+            is_reselected: record.pin(now).is_some() && mirror.has_new_selection(record),
             baseline: inputs.baseline,
         },
     };
@@ -123,15 +121,6 @@ pub fn plan_revision(
         return plan;
     }
     release(plan, loaded, compared, context)
-}
-
-/// Whether a source's overlay or path has changed since it applied its revision.
-fn has_new_selection(record: &SourceRecord, mirror: &Mirror) -> bool {
-    let current = selection_digest(&record.name, |key| {
-        let live = mirror.objects().get(key)?;
-        Some((&live.spec, live.source.as_deref()))
-    });
-    record.selection.is_some() && record.selection != current
 }
 
 /// Each framework kind with its active component.

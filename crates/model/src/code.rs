@@ -229,6 +229,8 @@ codes! {
         OverrideRefused = "K0371", "Override rejected";
         /// A manual request to set or remove an object that a source owns.
         OwnedBySource = "K0372", "Object managed by a source";
+        /// A request would bring back a rolled-back release, or revert an emergency change.
+        WouldUndo = "K0373", "Request would undo a repair";
         /// A secret cannot be decrypted, or a key cannot be created or dropped.
         SecretRefused = "K0375", "Secret or key operation rejected";
         /// A binary lacks a valid signature, or there is no such upgrade.

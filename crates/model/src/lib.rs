@@ -22,7 +22,8 @@ pub use api::{
     usage, view,
 };
 pub use gitops::{
-    alert, declared, drift, history, overrides, prune_guard, reason, rollback, source,
+    alert, declared, drift, history, outlook, overrides, prune_guard, reason, rollback, soak,
+    source,
 };
 pub use network::{
     address_range, discovery, endpoints, host_claims, load, policy, policy_check, roles, route,

@@ -323,21 +323,31 @@ impl Fork {
     /// Does what a user would before applying the plan: lifts overrides and approves it.
     fn approve_plan(&mut self, source: &str) -> Vec<Digest> {
         let record = self.state.sources.get(source).cloned().unwrap_or_default();
-        let ended = record.overrides.iter().map(|it| (it.order.clone(), true));
-        let plan = Digest::of(b"preview");
-        for (order, lifts) in ended.chain([(Order::Approve(plan.clone()), false)]) {
-            let answer = self.apply(Command::SetOverride(SetOverride {
-                source: source.to_owned(),
-                order,
-                lifts,
-                reason: String::new(),
-                lasts: None,
-                soak: None,
-                by_team: false,
+        let parent = self
+            .state
+            .parent_source(source)
+            .cloned()
+            .unwrap_or_default();
+        let inherited = parent
+            .overrides
+            .iter()
+            .filter(|it| it.order == Order::Suspend(None));
+        let ended = inherited.map(|it| SetOverride::lifting(&parent.name, it));
+        let own = record.overrides.iter();
+        for lift in ended.chain(own.map(|it| SetOverride::lifting(source, it))) {
+            self.apply(Command::SetOverride(SetOverride {
+                anyway: true,
+                ..lift
             }));
-            if !lifts && answer.refused().is_none() {
-                return vec![plan];
-            }
+        }
+        let plan = Digest::of(b"preview");
+        let approval = SetOverride::new(source, Order::Approve(plan.clone()));
+        if self
+            .apply(Command::SetOverride(approval))
+            .refused()
+            .is_none()
+        {
+            return vec![plan];
         }
         Vec::new()
     }

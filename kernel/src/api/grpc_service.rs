@@ -221,6 +221,7 @@ impl v1::kernel_server::Kernel for ClientService {
         let wanted = watch::WatchFilter {
             kinds: request.kinds,
             is_brief: request.brief,
+            is_extended: request.extended,
             ..watch::WatchFilter::default()
         };
         let opened = watch::open_watch(&self.kernel, wanted, token).await;

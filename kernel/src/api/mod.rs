@@ -28,6 +28,7 @@ pub(crate) mod router;
 pub(crate) mod routes;
 pub(crate) mod serve;
 mod served_ports;
+mod source_rows;
 pub(crate) mod summaries;
 pub(crate) mod telemetry;
 pub(crate) mod views;

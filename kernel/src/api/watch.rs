@@ -15,6 +15,7 @@ use serde::Serialize;
 use tokio::sync::{mpsc, watch};
 
 use crate::api::ingress_addresses::{ReconcilerRow, changed_routes};
+use crate::api::source_rows::{Detail, source_row};
 use crate::api::{served_ports, views};
 use crate::handle::kernel::Kernel;
 use kelson_kernel_raft::ReadError;
@@ -114,6 +115,8 @@ pub(crate) struct WatchFilter {
     /// Sends only what drift detection needs: tasks in slots with a manually stopped task, and
     /// object changes beyond status counts and messages.
     pub(crate) is_brief: bool,
+    /// Sends the fields that sources gained in cluster version 5, which older clients reject.
+    pub(crate) is_extended: bool,
 }
 
 impl WatchFilter {
@@ -207,6 +210,7 @@ pub fn watch_states(states: watch::Receiver<State>, kinds: Vec<String>) -> mpsc:
     let wanted = WatchFilter {
         kinds,
         is_brief: true,
+        is_extended: true,
         ..WatchFilter::default()
     };
     let (sender, receiver) = mpsc::channel(MAX_QUEUED_BATCHES);
@@ -270,7 +274,7 @@ async fn run_watch(
             },
             keys: keys.into_iter(),
             namespace: wanted.namespace.clone(),
-            is_brief: wanted.is_brief,
+            detail: Detail::of(&wanted),
         }
         .peekable();
         let mut next = next_batch(&mut rows);
@@ -400,7 +404,7 @@ struct WatchRows {
     keys: std::vec::IntoIter<RowKey>,
     /// Restricts drift to this namespace, if set.
     namespace: Option<Namespace>,
-    is_brief: bool,
+    detail: Detail,
 }
 
 impl Iterator for WatchRows {
@@ -408,12 +412,7 @@ impl Iterator for WatchRows {
 
     fn next(&mut self) -> Option<WatchRow> {
         let key = self.keys.next()?;
-        Some(row(
-            &self.state,
-            &key,
-            self.namespace.as_ref(),
-            self.is_brief,
-        ))
+        Some(row(&self.state, &key, self.namespace.as_ref(), self.detail))
     }
 }
 
@@ -487,7 +486,7 @@ fn kind_of(key: &RowKey) -> &'static str {
     }
 }
 
-fn row(state: &State, key: &RowKey, namespace: Option<&Namespace>, is_brief: bool) -> WatchRow {
+fn row(state: &State, key: &RowKey, namespace: Option<&Namespace>, detail: Detail) -> WatchRow {
     let (name, json) = match key {
         RowKey::Object(name) => {
             let object = state.objects.get(&**name);
@@ -520,16 +519,8 @@ fn row(state: &State, key: &RowKey, namespace: Option<&Namespace>, is_brief: boo
             (format!("{}/{}", name.namespace, name.name), json)
         }
         RowKey::Source(name) => {
-            let source = state.sources.get(&**name).map(|source| {
-                let mut source = match namespace {
-                    Some(namespace) => state.redacted_source(source, namespace),
-                    None => (**source).clone(),
-                };
-                source.held_deletion.take_if(|_| !is_brief);
-                source.selection.take_if(|_| !is_brief);
-                source.unfinished.take_if(|_| !is_brief);
-                to_json(&source)
-            });
+            let source = state.sources.get(&**name);
+            let source = source.map(|it| to_json(&source_row(state, it, namespace, detail)));
             (name.to_string(), source)
         }
         RowKey::Drift => {

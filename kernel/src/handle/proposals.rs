@@ -16,6 +16,7 @@ use kelson_model::code::Code;
 use kelson_model::principal::Principal;
 use kelson_model::release::RELEASES_SINCE;
 use kelson_model::request::{Refusal, Submission};
+use kelson_model::soak::VERSIONS_SINCE;
 use kelson_model::time::{ClusterTime, WallTime};
 use kelson_state::authz::{AccessScope, CallerCredential, Requester};
 use kelson_state::command::{Command, RecordAudit};
@@ -312,15 +313,17 @@ impl Kernel {
             if let Some(refusal) = denial.await {
                 return Ok(Reply::Refused(refusal));
             }
+            let rules = self.rules(&state);
+            let by_team =
+                (rules.authorize(who, &[Role::Operator], &AccessScope::ClusterWide)).is_err();
             if let Command::SetOverride(set) = &mut entry.command {
-                let rules = self.rules(&state);
-                let cluster_wide =
-                    rules.authorize(who, &[Role::Operator], &AccessScope::ClusterWide);
-                set.by_team = state.cluster_version >= 4 && cluster_wide.is_err();
+                set.by_team = by_team && state.cluster_version >= 4;
             }
+            entry.command.restrict_to(state.cluster_version);
             let asked = RequestOrigin {
                 rules_revision: state.rules,
                 from: who.from(),
+                by_team: by_team && state.cluster_version >= VERSIONS_SINCE,
                 #[cfg(feature = "faults")]
                 member: kelson_model::id::MemberId(
                     match state.cluster_version < kelson_state::version::CLUSTER_VERSION {

@@ -56,6 +56,10 @@ pub fn apply_versioned(state: &mut State, index: Index, entry: &Entry, since: u3
         .map(|asked| (asked, entry.command.tenant(state)));
     let before = state.clone();
     let allowed = command_form(&entry.command).check_cluster_version(since, state.cluster_version);
+    let allowed = allowed.and_then(|()| match entry.asked {
+        Some(asked) if asked.by_team => entry.command.check_team_change(state, context.wall),
+        Some(_) | None => Ok(()),
+    });
     let applied = allowed.and_then(|()| entry.command.apply(state, &context));
     let reply = match applied.and_then(|it| settle_task_network(state, &context).map(|()| it)) {
         Ok(reply) => {

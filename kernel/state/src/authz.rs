@@ -7,6 +7,7 @@
 //! certificates and token secrets.
 
 mod edits;
+mod manual_changes;
 mod sources;
 mod volumes;
 

@@ -43,6 +43,8 @@ pub struct RequestOrigin {
     pub rules_revision: u64,
     /// The caller's address; `None` for a caller on a member's node.
     pub from: Option<IpAddr>,
+    /// Whether the caller is below a cluster-wide operator.
+    pub by_team: bool,
     /// The member that received it.
     #[cfg(feature = "next")]
     pub member: MemberId,

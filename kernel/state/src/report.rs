@@ -54,7 +54,7 @@ pub use self::conditions::{explain_overrides, explain_quota};
 pub use self::node_conditions::{
     condition_row, explain_node_conditions, network_condition_of, node_conditions,
 };
-pub use self::promotion::explain_promotion;
+pub use self::promotion::{explain_promotion, next_promotion};
 pub use self::wording::{describe_volume, line, short_list, short_object_list};
 pub use self::workload_record::{
     HIGH_ERROR_RATE, explain_restarts, explain_rollback, explain_symptom, with_blamed_release,
@@ -129,6 +129,8 @@ pub fn sources_with_sync(
 }
 
 fn source_status(state: &State, record: &SourceRecord, sync: Sync, now: WallTime) -> SourceStatus {
+    let parent = state.parent_source(&record.name);
+    let parent = parent.filter(|it| record.inherited_suspension(it, now).is_some());
     SourceStatus {
         name: record.name.clone(),
         branch: record.branch.clone(),
@@ -146,6 +148,10 @@ fn source_status(state: &State, record: &SourceRecord, sync: Sync, now: WallTime
         is_off_trial: record.deviates_from_branch(),
         overrides: record.active_overrides(now).cloned().collect(),
         next_promotion: explain_promotion(state, &record.name).map(|it| it.message),
+        waiting: record
+            .pinned(now)
+            .and(record.outlook.waiting.as_deref().cloned()),
+        suspended_with: parent.map(|it| it.name.clone()),
     }
 }
 
@@ -386,7 +392,10 @@ pub fn object_status(state: &State, object: &Object) -> ObjectStatus {
         message,
         origin: object.origin.clone(),
         tasks: task_counts(state, object),
-        rollout: rollout.map(|state| Rollout { state }),
+        rollout: rollout.map(|state| Rollout {
+            state,
+            step: wording::rollout_step(object),
+        }),
         standing: kernel_condition(state, object),
         total_restarts: state.total_restarts(object),
         autoscale: autoscale::status(state, object),

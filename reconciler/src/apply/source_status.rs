@@ -6,6 +6,7 @@ use std::sync::Arc;
 use kelson_model::code::Code;
 use kelson_model::id::Revision;
 use kelson_model::object::Sync;
+use kelson_model::outlook::Outlook;
 use kelson_model::quantity::Millis;
 use kelson_model::request::{Refusal, SourceReport};
 use kelson_model::source::{Fault, Held, Kept, SourceRecord};
@@ -29,6 +30,7 @@ pub(crate) struct StatusUpdate {
     pub(crate) waiting_more: u32,
     /// Whether `observed` is blocked, so that the applied revision's release is the relevant one.
     pub(crate) is_stopped: bool,
+    pub(crate) outlook: Outlook,
 }
 
 impl StatusUpdate {
@@ -184,6 +186,7 @@ impl StatusReporter {
             kept,
             waiting_more,
             is_stopped,
+            outlook,
         } = update;
         // Keep the applied revision's refusal too. Otherwise its release would resume behind the
         // newer revision and be refused on every pass.
@@ -219,6 +222,7 @@ impl StatusReporter {
             && record.prune_window == prune_window
             && record.errors == errors
             && record.kept == kept
+            && record.outlook == outlook
             && record.waiting_more == waiting_more
             && record.observed_by == authors.observed
             && record.applied_by == authors.applied;
@@ -235,6 +239,7 @@ impl StatusReporter {
             waiting_more,
             observed_by: authors.observed,
             applied_by: authors.applied,
+            outlook,
         })
     }
 }

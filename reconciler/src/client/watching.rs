@@ -72,6 +72,7 @@ impl WatchState {
                     resume: self.resume,
                     cluster: self.cluster.clone(),
                     brief: true,
+                    extended: true,
                 };
                 let answer = self.client.watch(request).await;
                 let open = answer.map_err(|status| status.message().to_owned())?;

@@ -5,7 +5,6 @@ use std::sync::Arc;
 use kelson_model::code::Code;
 use kelson_model::declared::VerifyMode;
 use kelson_model::id::{Digest, Revision};
-use kelson_model::overrides::{Order, Override};
 use kelson_model::preview::Preview;
 use kelson_model::report::API_VERSION;
 use kelson_model::secret::SecretStorage;
@@ -187,8 +186,8 @@ impl Planner<'_> {
             let more: Vec<Fault> = all.errors.into_iter().filter(is_of_overlay).collect();
             checked.errors.extend(more);
         }
-        let is_blocking = |it: &&Override| matches!(it.order, Order::Pin(_) | Order::Suspend(None));
-        for by in record.active_overrides(self.now).filter(is_blocking) {
+        let suspension = mirror.suspension(record, self.now).map(|(_, it)| it);
+        for by in record.pinned(self.now).into_iter().chain(suspension) {
             let (message, hint) = (
                 by.to_string(),
                 "no newer revision is applied until this override ends",

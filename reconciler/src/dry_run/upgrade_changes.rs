@@ -6,7 +6,7 @@
 use std::collections::BTreeSet;
 
 use kelson_model::code::Code;
-use kelson_model::declared::Tenancy;
+use kelson_model::declared::{ApplyMode, ApprovalMode, ENVIRONMENT, Tenancy, source_name};
 use kelson_model::object::ObjectKey;
 use kelson_model::route::RouteSpec;
 use kelson_model::source::Fault;
@@ -27,6 +27,8 @@ struct Subject<'a> {
     route: Option<RouteSpec>,
     is_routed: bool,
     is_rolled_back: bool,
+    /// Whether it reads the repository of a Source that has gates.
+    has_gated_parent: bool,
     /// What its source may do.
     tenancy: Option<Tenancy>,
 }
@@ -279,6 +281,11 @@ const CHANGES: &[Change] = &[
         "to turn that off, set `backup.test.schedule: manual`",
         |it| it.any_backup(|_| true),
     ),
+    (
+        "an Environment obeys the approval, windows and `apply: atomic` of its Source",
+        "if it must not wait, set `approve: auto`, `windows: []` or `apply: isolated` on it",
+        |it| it.is("Environment") && it.has_gated_parent,
+    ),
 ];
 
 impl Draft {
@@ -302,6 +309,12 @@ fn warnings(live: &Mirror, kinds: &Kinds) -> Vec<Fault> {
         .flatten()
         .map(|it| (it.namespace, it.name))
         .collect();
+    let is_gated = |source: &str| {
+        let spec = live.declaration(source);
+        spec.approve == ApprovalMode::Manual
+            || spec.apply == ApplyMode::Atomic
+            || !spec.windows.is_empty()
+    };
     let mut affected = vec![Vec::new(); CHANGES.len()];
     for (key, object) in live.objects() {
         let spec = object.spec.value();
@@ -312,6 +325,8 @@ fn warnings(live: &Mirror, kinds: &Kinds) -> Vec<Fault> {
             route: route_of(key, &object.spec),
             is_routed: routed.contains(&(key.namespace.clone(), key.name.clone())),
             is_rolled_back: object.quarantined,
+            has_gated_parent: key.kind == ENVIRONMENT
+                && is_gated(&live.repository(&source_name(key))),
             tenancy: object.source.as_deref().and_then(|it| live.tenancy(it)),
         };
         for ((.., applies), keys) in CHANGES.iter().zip(&mut affected) {

@@ -12,8 +12,10 @@ use kelson_model::id::{Digest, Index, TaskId};
 use kelson_model::lifecycle::Hook;
 use kelson_model::namespace::NAMESPACE;
 use kelson_model::object::{Health, Namespace, ObjectKey};
+use kelson_model::overrides::Override;
 use kelson_model::reason::KeptReason;
 use kelson_model::source::{Kept, SourceRecord};
+use kelson_model::spec::Spec;
 use kelson_model::task::is_manually_stopped;
 use kelson_model::time::WallTime;
 use kelson_model::view::FrameworkRow;
@@ -397,11 +399,38 @@ impl Mirror {
         worst.max_by_key(|it| it.health.severity())
     }
 
-    /// A source's declaration, or the defaults if it has none.
+    /// An object's specification and owner.
+    fn find(&self, key: &ObjectKey) -> Option<(&Spec, Option<&str>)> {
+        let object = self.objects.get(key)?;
+        Some((&object.spec, object.source.as_deref()))
+    }
+
+    /// A source's declaration with the settings that it inherits, or the defaults if it has none.
     pub fn declaration(&self, source: &str) -> SourceSpec {
-        let object = declared::source_key(source).and_then(|key| self.objects.get(&key));
-        let spec = object.and_then(|object| SourceSpec::from_spec(&object.spec).ok());
-        spec.unwrap_or_default()
+        declared::effective_spec(source, |key| self.find(key)).unwrap_or_default()
+    }
+
+    /// The override that suspends a whole source, with the name of the source that it is set on.
+    pub fn suspension<'a>(
+        &'a self,
+        record: &'a SourceRecord,
+        now: WallTime,
+    ) -> Option<(&'a str, &'a Override)> {
+        if let Some(own) = record.suspension(None, now) {
+            return Some((&record.name, own));
+        }
+        let parent = self.source(&declared::parent_of(&record.name, |key| self.find(key))?)?;
+        Some((&parent.name, record.inherited_suspension(parent, now)?))
+    }
+
+    /// The digest of a source's directory and overlay.
+    pub(crate) fn selection(&self, source: &str) -> Option<Digest> {
+        declared::selection_digest(source, |key| self.find(key))
+    }
+
+    /// Whether a source's overlay or path has changed since it applied its objects.
+    pub(crate) fn has_new_selection(&self, record: &SourceRecord) -> bool {
+        record.selection.is_some() && record.selection != self.selection(&record.name)
     }
 
     /// The source whose repository `source` reads.
@@ -440,10 +469,7 @@ impl Mirror {
 
     /// A source's permissions, or `None` if it is no longer declared.
     pub(crate) fn tenancy(&self, source: &str) -> Option<Tenancy> {
-        Tenancy::resolve(source, |key| {
-            let object = self.objects.get(key)?;
-            Some((&object.spec, object.source.as_deref()))
-        })
+        Tenancy::resolve(source, |key| self.find(key))
     }
 
     /// The options for loading a source's manifests, or `None` if it is no longer declared.

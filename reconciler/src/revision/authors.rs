@@ -7,8 +7,8 @@ use kelson_model::id::Revision;
 use crate::source::GitSource;
 use crate::sync::retry::{PassError, blocking};
 
-/// The number of cached commits: the newest and the applied one.
-const CACHE_SIZE: usize = 2;
+/// The number of cached commits: the observed, the applied and the waiting one.
+const CACHE_SIZE: usize = 3;
 
 /// The authors of the most recently requested commits.
 #[derive(Debug, Default)]

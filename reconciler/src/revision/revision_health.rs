@@ -5,8 +5,8 @@ use std::collections::BTreeSet;
 use kelson_model::declared::{self, ENVIRONMENT, MAX_SOURCES};
 use kelson_model::id::Revision;
 use kelson_model::object::{Health, ObjectKey};
-use kelson_model::overrides::Order;
 use kelson_model::request::{RecordFate, Request};
+use kelson_model::soak::Soak;
 use kelson_model::source::SourceRecord;
 use kelson_model::time::WallTime;
 use kelson_reconciler_core::plan::{Plan, SkipReason, is_owned_by};
@@ -92,7 +92,8 @@ impl HealthReporter {
             self.progress = Some((applied.clone(), Progress::Released));
         }
         let progress = self.progress.as_ref().map(|(_, progress)| *progress);
-        let (health, message) = match (progress, mirror.least_healthy(source, &self.transferring)) {
+        let worst = mirror.least_healthy(source, &self.transferring);
+        let (health, message) = match (progress, worst) {
             (_, Some(worst)) if worst.health == Health::Degraded => {
                 // The choice of a rollback target relies on the key at the start.
                 let what = if worst.quarantined {
@@ -116,18 +117,19 @@ impl HealthReporter {
                 (Health::Progressing, String::new())
             }
         };
-        if health
-            == record.fate.map_or(Health::Progressing, |revision_health| {
-                revision_health.health
-            })
-        {
+        let is_known = health == record.fate.map_or(Health::Progressing, |it| it.health);
+        let restarts_soak =
+            health == Health::Healthy && record.soak.as_ref().is_some_and(Soak::awaits_report);
+        if is_known && !restarts_soak {
             return Ok(());
         }
+        let failed = worst.filter(|it| it.health == Health::Degraded);
         let revision_health = RecordFate {
             source: source.to_owned(),
             revision: applied.clone(),
             health,
             message,
+            object: failed.map(|it| it.key.clone()),
         };
         if submitter
             .change(Request::RecordFate(revision_health))
@@ -154,8 +156,7 @@ async fn soak_blocker(
     if declared::source_key(&record.name).is_none_or(|key| key.kind != ENVIRONMENT) {
         return Ok(None);
     }
-    let is_stopped = (record.active_overrides(now))
-        .any(|it| matches!(it.order, Order::Pin(_) | Order::Suspend(None)));
+    let is_stopped = record.pinned(now).is_some() || mirror.suspension(record, now).is_some();
     let is_changed = (mirror.manually_changed().values()).any(|it| is_owned_by(it, &record.name));
     if is_stopped || is_changed {
         return Ok(Some("pinned, suspended or changed manually"));
@@ -172,7 +173,7 @@ async fn soak_blocker(
             return Ok(off);
         }
     }
-    // A running soak ends only if the remote shows a branch without its commit. That may be a
+    // A running soak pauses only if the remote shows a branch without its commit. That may be a
     // lagging replica, but the commit may also have been withdrawn.
     if soaks && !branch.is_fetched || is_promoted && !shares_first_repository(&record.name, mirror)
     {

@@ -1,6 +1,6 @@
 //! Loads and caches revisions with the current kinds, and determines their ancestry.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use kelson_model::id::Revision;
@@ -18,6 +18,9 @@ use crate::planning::Lineage;
 use crate::source::{GitSource, SourceError};
 use crate::sync::retry::{PassError, blocking};
 
+/// Maximum number of cached revisions that are only looked at.
+const MAX_PREVIEWS: usize = 4;
+
 /// Loads revisions and caches the most recent ones.
 pub(crate) struct RevisionStore {
     git: Arc<GitSource>,
@@ -30,6 +33,8 @@ pub(crate) struct RevisionStore {
     /// The applied revision, if it is not the newest. The inner value is `None` if git cannot read
     /// it.
     applied_state: Option<(Revision, Option<Arc<DesiredState>>)>,
+    /// Other revisions, which the source's outlook depends on.
+    previews: BTreeMap<Revision, Arc<DesiredState>>,
     /// The revision of another branch that was applied at startup. Moving on from it does not count
     /// as rewritten history.
     switched_from: Option<Option<Revision>>,
@@ -52,6 +57,7 @@ impl RevisionStore {
             frameworks: Frameworks::default(),
             desired: None,
             applied_state: None,
+            previews: BTreeMap::new(),
             switched_from: None,
             lineage: None,
             options: LoadOptions::default(),
@@ -76,6 +82,7 @@ impl RevisionStore {
         let mut kinds = BTreeSet::new();
         for (_, row) in removed.chain(added) {
             (self.desired, self.applied_state) = (None, None);
+            self.previews.clear();
             let described = row.description.iter().flat_map(|it| &it.kinds);
             kinds.extend(described.map(|it| it.kind.clone()));
         }
@@ -89,6 +96,7 @@ impl RevisionStore {
         let is_other = self.options != options;
         if is_other {
             (self.options, self.desired, self.applied_state) = (options, None, None);
+            self.previews.clear();
         }
         is_other
     }
@@ -164,6 +172,34 @@ impl RevisionStore {
         Ok(applied_state)
     }
 
+    /// Loads a revision that is not to be applied now. `None` if git cannot read all of it.
+    pub(crate) async fn preview(
+        &mut self,
+        revision: &Revision,
+        mirror: &Mirror,
+    ) -> Result<Option<Arc<DesiredState>>, PassError> {
+        let is_usable = |it: &&Arc<DesiredState>| {
+            it.revision.as_ref() == Some(revision) && !it.has_transient_error
+        };
+        let mut known = self.desired.iter().chain(self.previews.get(revision));
+        if let Some(known) = known.find(is_usable) {
+            return Ok(Some(Arc::clone(known)));
+        }
+        let loaded = match self.load(revision, mirror).await? {
+            Ok(loaded) if loaded.has_transient_error => return Ok(None),
+            Ok(loaded) => Arc::new(loaded),
+            Err(error) => {
+                tracing::debug!(%error, revision = revision.short(), "cannot preview a revision");
+                return Ok(None);
+            }
+        };
+        if self.previews.len() >= MAX_PREVIEWS {
+            self.previews.clear();
+        }
+        self.previews.insert(revision.clone(), Arc::clone(&loaded));
+        Ok(Some(loaded))
+    }
+
     async fn load(
         &mut self,
         revision: &Revision,
@@ -211,7 +247,7 @@ impl RevisionStore {
         record: &SourceRecord,
         upstream: Option<&Upstream>,
     ) -> Result<Lineage, PassError> {
-        let Some(applied) = &record.applied else {
+        let Some(applied) = record.history_baseline() else {
             return Ok(Lineage::FastForward);
         };
         if applied == revision {

@@ -10,7 +10,7 @@ use kelson_model::code::Code;
 use kelson_model::declared::{self, SourceSpec, Verify, VerifyMode};
 use kelson_model::id::Revision;
 use kelson_model::object::{Health, Sync};
-use kelson_model::overrides::{Order, SetOverride};
+use kelson_model::overrides::{Automatic, Order, SetOverride};
 use kelson_model::quantity::Millis;
 use kelson_model::reason::HoldReason;
 use kelson_model::source::{Fault, Held, SourceRecord};
@@ -92,6 +92,8 @@ pub(crate) struct TargetSelector {
     absent: BTreeSet<Revision>,
     /// The last verification: the revision, its predecessor and the result.
     verified: Option<(Revision, Option<Revision>, Verified)>,
+    /// The commits that were verified for a preview, until the next fetch update.
+    previewable: BTreeMap<Revision, bool>,
     /// The number of consecutive releases that were superseded.
     superseded: u32,
     /// How long after its last progress the current release then takes precedence over newer
@@ -112,6 +114,7 @@ impl TargetSelector {
             fetch_errors: BTreeMap::new(),
             absent: BTreeSet::new(),
             verified: None,
+            previewable: BTreeMap::new(),
             superseded: 0,
             step_timeout: STEP_TIMEOUT,
             progress: None,
@@ -123,6 +126,7 @@ impl TargetSelector {
     /// Allows all failed lookups to be retried, after a fetch update.
     pub(crate) fn clear_failures(&mut self) {
         self.absent.clear();
+        self.previewable.clear();
         self.tick();
     }
 
@@ -238,8 +242,45 @@ impl TargetSelector {
         }
     }
 
-    /// The promotion that is due, if any. A commit that may be older is never promoted
-    /// automatically.
+    /// Whether a commit is available, and signed if the source reads only signed ones.
+    pub(crate) async fn may_read(&mut self, revision: &Revision) -> bool {
+        if !matches!(self.ensure_commit(revision).await, Some(Ok(()))) {
+            return false;
+        }
+        let signed = self.upstream.as_ref().filter(|it| it.is_signed());
+        let Some(verify) = signed.map(|it| it.verify.clone()) else {
+            return true;
+        };
+        if let Some(known) = self.previewable.get(revision) {
+            return *known;
+        }
+        let Some(remote) = self.remote() else {
+            return false;
+        };
+        let mode = VerifyMode::Head;
+        let verify = Verify { mode, ..verify };
+        let verified = remote.verify(&verify, revision, None).await;
+        let is_signed = matches!(verified, Ok(Verified::By(_)));
+        self.previewable.insert(revision.clone(), is_signed);
+        is_signed
+    }
+
+    /// The newest commit of the branch, as far as it is known.
+    pub(crate) fn tip(&self, tip_state: &TipState) -> Option<Revision> {
+        let upstream = self.upstream.as_ref();
+        let fetched = upstream.and_then(|it| it.fetch_status.borrow().fetched.clone());
+        match (fetched, tip_state) {
+            // The mirror's tip may have been read before that fetch finished.
+            (Some(Ok(fetched)), _) => Some(fetched.revision),
+            (_, TipState::Commit(tip)) => Some(tip.clone()),
+            (_, TipState::Unborn | TipState::Missing | TipState::Gone | TipState::Broken(_)) => {
+                None
+            }
+        }
+    }
+
+    /// The promotion that is due, if any: that of the newest version which has completed its soak.
+    /// A commit that may be older than the last one is never promoted automatically.
     pub(crate) async fn promotion(
         &mut self,
         record: &SourceRecord,
@@ -249,64 +290,87 @@ impl TargetSelector {
     ) -> Option<SetOverride> {
         self.skipped_promotion = None;
         let before = spec.preceding_environment(&record.name)?;
-        let soak = spec.soak.unwrap_or(Millis(0));
-        let (revision, due) = mirror.source(&before)?.soaked(soak)?;
-        let order = Order::Promote(revision.clone());
-        if record.active_overrides(now).any(|it| it.order == order) {
-            return None;
-        }
+        let (upstream, soak) = (mirror.source(&before)?, spec.soak.unwrap_or(Millis(0)));
+        let (newest, versions) = (upstream.applied.as_ref()?, upstream.soak());
+        let (complete, soaking): (Vec<_>, Vec<_>) =
+            versions.due(soak).partition(|(_, due)| *due <= now);
+        soaking.iter().for_each(|(_, due)| self.wake_at(*due));
         let last = record.active_overrides(now).find_map(|it| match &it.order {
             Order::Promote(last) => Some((last, it.at)),
             Order::Suspend(_) | Order::Pin(_) | Order::Approve(_) => None,
         });
-        let obstacle = if let Err(error) = self.ensure_commit(revision).await? {
-            Some(match matches!(error, RemoteError::NoSuchCommit(_)) {
+        let is_promoted = |revision: &Revision| last.is_some_and(|(it, _)| it == revision);
+        // Warn early if the newest one is going to be skipped.
+        let is_soaking = versions.due(soak).any(|(it, _)| it == newest);
+        let mut is_newest_ready = false;
+        if is_soaking && !is_promoted(newest) {
+            match self.obstacle(newest, last).await? {
+                Some(obstacle) => {
+                    self.skipped_promotion = Some(skipped(newest, &before, &obstacle))
+                }
+                None => is_newest_ready = true,
+            }
+        }
+        let (revision, _) = *complete.last().filter(|(it, _)| !is_promoted(it))?;
+        let is_ready = match revision == newest {
+            true => is_newest_ready,
+            // An earlier version must still be on the branch, and must not undo a manual promotion.
+            false => {
+                let current = last.or(record.applied.as_ref().map(|it| (it, now)));
+                let is_current = current.is_some_and(|(it, _)| it == revision);
+                let current = current.filter(|_| !is_current);
+                self.obstacle(revision, current).await?.is_none()
+                    && self.ensure_commit(newest).await?.is_ok()
+                    && self.is_ancestor(revision, newest).await?
+            }
+        };
+        is_ready.then(|| SetOverride {
+            reason: format!("healthy in {before}"),
+            soak: Some(soak),
+            automatic: Some(Automatic::Version),
+            ..SetOverride::new(&record.name, Order::Promote(revision.clone()))
+        })
+    }
+
+    async fn is_ancestor(&self, old: &Revision, new: &Revision) -> Option<bool> {
+        let (git, old, new) = (Arc::clone(&self.git), old.clone(), new.clone());
+        blocking(move || git.is_ancestor(&old, &new))
+            .await
+            .ok()?
+            .ok()
+    }
+
+    /// Why a commit cannot follow the `last` promotion, if so. `None` while that is unknown.
+    async fn obstacle(
+        &mut self,
+        revision: &Revision,
+        last: Option<(&Revision, WallTime)>,
+    ) -> Option<Option<String>> {
+        if let Err(error) = self.ensure_commit(revision).await? {
+            return Some(Some(match matches!(error, RemoteError::NoSuchCommit(_)) {
                 true => "is not in the repository".to_owned(),
                 false => format!("cannot be looked up ({error})"),
-            })
-        } else if let Some((last, at)) = last {
-            let has_last = self.ensure_commit(last).await?.is_ok();
-            let (git, next, newer) = (Arc::clone(&self.git), revision.clone(), last.clone());
-            let is_older = blocking(move || {
-                if has_last {
-                    return git.is_ancestor(&next, &newer);
-                }
-                // The last promoted commit may be gone for good. A commit made after that promotion
-                // cannot be its ancestor.
-                let made = git.commit(&next).map(|it| u64::try_from(it.time));
-                made.map(|seconds| seconds.unwrap_or(0) <= at.0 / 1000)
-            });
-            let last = last.short();
-            match is_older.await.ok()? {
-                Ok(false) => None,
-                Ok(true) if has_last => Some(format!("is older than {last}")),
-                Ok(true) | Err(_) => Some(format!("may be older than {last}, which is not found")),
-            }
-        } else {
-            None
+            }));
+        }
+        let Some((last, at)) = last else {
+            return Some(None);
         };
-        if let Some(obstacle) = obstacle {
-            let next = revision.short();
-            let message =
-                format!("{next} of {before} {obstacle}, and is not promoted automatically");
-            let hint =
-                "run `kelson promote` to apply it; newer commits are still promoted automatically";
-            self.skipped_promotion =
-                Some(Fault::for_file(Code::OlderNotPromoted, "", message, hint));
-            return None;
-        }
-        if now < due {
-            self.wake_at(due);
-            return None;
-        }
-        Some(SetOverride {
-            source: record.name.clone(),
-            order,
-            lifts: false,
-            reason: format!("healthy in {before}"),
-            lasts: None,
-            soak: Some(soak),
-            by_team: false,
+        let has_last = self.ensure_commit(last).await?.is_ok();
+        let (git, next, newer) = (Arc::clone(&self.git), revision.clone(), last.clone());
+        let is_older = blocking(move || {
+            if has_last {
+                return git.is_ancestor(&next, &newer);
+            }
+            // The last promoted commit may be gone for good. A commit made after that promotion
+            // cannot be its ancestor.
+            let made = git.commit(&next).map(|it| u64::try_from(it.time));
+            made.map(|seconds| seconds.unwrap_or(0) <= at.0 / 1000)
+        });
+        let last = last.short();
+        Some(match is_older.await.ok()? {
+            Ok(false) => None,
+            Ok(true) if has_last => Some(format!("is older than {last}")),
+            Ok(true) | Err(_) => Some(format!("may be older than {last}, which is not found")),
         })
     }
 
@@ -325,19 +389,17 @@ impl TargetSelector {
             .upstream
             .as_ref()
             .map(|it| it.fetch_status.borrow().fetched.clone());
-        let tip = match (&fetched, tip_state) {
-            // The mirror's tip may have been read before that fetch finished.
-            (Some(Some(Ok(fetched))), _) => Some(fetched.revision.clone()),
-            (_, TipState::Commit(tip)) => Some(tip.clone()),
-            (_, TipState::Unborn | TipState::Missing | TipState::Gone | TipState::Broken(_)) => {
-                None
+        let tip = self.tip(tip_state);
+        if let Some((source, suspension)) = mirror.suspension(record, now) {
+            if let Some(until) = suspension.until() {
+                self.wake_at(until);
             }
-        };
-        if let Some(suspension) = record.suspension(None, now) {
-            let hint = format!(
-                "{suspension}; resume with `kelson resume --source {}`",
-                record.name
-            );
+            let subject = match source == record.name {
+                true => String::new(),
+                false => format!("{source} is "),
+            };
+            let hint =
+                format!("{subject}{suspension}; resume with `kelson resume --source {source}`");
             let observed = tip.or_else(|| record.observed.clone());
             return Ok(hold_with(
                 observed,
@@ -561,4 +623,11 @@ impl TargetSelector {
 
 fn hold_with(observed: Option<Revision>, sync: Sync, held: Held) -> TargetDecision {
     TargetDecision::Hold(StatusUpdate::held(observed, sync, held))
+}
+
+fn skipped(revision: &Revision, environment: &str, obstacle: &str) -> Fault {
+    let next = revision.short();
+    let message = format!("{next} of {environment} {obstacle}, and is not promoted automatically");
+    let hint = "run `kelson promote` to apply it; newer commits are still promoted automatically";
+    Fault::for_file(Code::OlderNotPromoted, "", message, hint)
 }

@@ -224,7 +224,7 @@ fn enforced<'a>(
     now: WallTime,
 ) -> Vec<&'a ObservedObject> {
     let tenancy = mirror.tenancy(&record.name);
-    let Some(tenancy) = tenancy.filter(|_| record.suspension(None, now).is_none()) else {
+    let Some(tenancy) = tenancy.filter(|_| mirror.suspension(record, now).is_none()) else {
         return Vec::new();
     };
     let is_enforced = |live: &&ObservedObject| {

@@ -1,19 +1,21 @@
 //! One pass of the sync loop: observes the whole state, decides, and performs one action.
 
+mod applying;
 mod baseline;
 mod drift_correction;
+mod outlook;
 mod reporting;
 
 use std::sync::Arc;
 
 use kelson_model::config::ReceiverFailure;
 use kelson_model::declared::ForcePush;
-use kelson_model::id::Revision;
+use kelson_model::id::{Digest, Revision};
 use kelson_model::object::Sync;
-use kelson_model::overrides::Order;
-use kelson_model::reason::{HoldReason, KeptReason};
+use kelson_model::outlook::Outlook;
+use kelson_model::reason::HoldReason;
 use kelson_model::request::Request;
-use kelson_model::source::{Fault, Held, Kept, SourceRecord};
+use kelson_model::source::{Fault, Held, SourceRecord};
 use kelson_model::time::WallTime;
 use kelson_reconciler_core::plan::{Comparison, Plan, ReportLine, SkipReason, Step};
 use kelson_reconciler_core::window::closed;
@@ -24,11 +26,8 @@ use super::retry::PassError;
 use super::sibling_manifests::SiblingManifests;
 use super::sibling_sources::SiblingSources;
 use crate::apply::execute;
-use crate::apply::renames::refused_renames;
 use crate::apply::size_limits;
-use crate::apply::source_status::{
-    StatusReporter, StatusUpdate, reported_errors, source_diagnostic,
-};
+use crate::apply::source_status::{StatusReporter, StatusUpdate, source_diagnostic};
 use crate::apply::submit::Submitter;
 use crate::baseline::Baselines;
 use crate::client::KernelPort;
@@ -39,7 +38,6 @@ use crate::load::desired::DesiredState;
 use crate::observed::mirror::Mirror;
 use crate::planning::{Lineage, PlanInputs, plan_revision};
 use crate::revision::authors::Authors;
-use crate::revision::blame::blame;
 use crate::revision::hold;
 use crate::revision::revision_health::{BranchView, HealthReporter, Progress};
 use crate::revision::store::RevisionStore;
@@ -52,6 +50,10 @@ pub(crate) struct Reconciler {
     git: Arc<GitSource>,
     /// The overlay that the loop was started for.
     overlay: Option<String>,
+    /// The digest of that overlay and its directory.
+    selection: Option<Digest>,
+    /// The newest commit of the branch, once it has been fetched.
+    tip: Option<Revision>,
     tip_watcher: TipWatcher,
     selector: TargetSelector,
     health: HealthReporter,
@@ -113,6 +115,8 @@ impl Reconciler {
             ),
             tip_watcher: TipWatcher::new(Arc::clone(&git), signal),
             overlay: config.overlay.clone(),
+            selection: None,
+            tip: None,
             selector: TargetSelector::new(Arc::clone(&git), upstream),
             health: HealthReporter::default(),
             awaits_health: false,
@@ -275,11 +279,10 @@ impl Reconciler {
             self.revisions.note_branch(record, &label, upstream);
         }
         self.reporter.branch = self.selector.shown_label(record);
+        self.tip = (self.selector.tip(tip_state)).filter(|_| self.selector.is_fetched());
+        self.selection = (self.selection.take()).or_else(|| self.mirror.selection(&record.name));
         if is_known
-            && let Some(due) = self
-                .selector
-                .promotion(record, &spec, &self.mirror, now)
-                .await
+            && let Some(due) = self.due_promotion(record, &spec, now).await?
             && self
                 .submitter
                 .change(Request::SetOverride(due))
@@ -385,6 +388,10 @@ impl Reconciler {
         let rewritten = self.rewritten.iter().filter(|(of, _)| of == revision);
         let faults = faults.chain(rewritten.map(|(_, warning)| warning));
         let status = StatusUpdate {
+            outlook: Outlook {
+                selection: self.settled_selection(revision, &desired, &plan, record),
+                ..Outlook::default()
+            },
             observed: Some(revision.clone()),
             sync,
             kept,
@@ -490,9 +497,7 @@ impl Reconciler {
         now: WallTime,
     ) -> Result<bool, PassError> {
         // Do not continue a revision that is being rolled back or that the kernel has refused.
-        let is_pinned = record
-            .pin(now)
-            .is_some_and(|(_, by)| matches!(by.order, Order::Pin(_)));
+        let is_pinned = record.pinned(now).is_some();
         let applied = record
             .applied
             .as_ref()
@@ -577,113 +582,5 @@ impl Reconciler {
             (Some(plan.waits_for_others()), plan.stands_by);
         self.health.note_transfers(plan);
         self.health.progress = Some((applied.clone(), progress));
-    }
-
-    /// Whether a plan must be executed: it is unblocked, and either has steps or advances the
-    /// applied revision. A revision with errors counts as applied only if something of it is
-    /// accepted.
-    fn has_work(
-        &self,
-        revision: &Revision,
-        desired: &DesiredState,
-        plan: &Plan,
-        record: &SourceRecord,
-    ) -> bool {
-        let advances =
-            record.applied.as_ref() != Some(revision) && desired.loaded.faults.is_empty();
-        let can_apply = !plan.is_blocked && !self.reporter.is_refused(revision);
-        can_apply && (!plan.is_empty() || advances)
-    }
-
-    async fn apply(
-        &mut self,
-        revision: &Revision,
-        desired: &DesiredState,
-        plan: &Plan,
-        record: &SourceRecord,
-        should_report: bool,
-        now: WallTime,
-    ) -> Result<(), PassError> {
-        let missing = execute::missing_files(plan, desired, &self.submitter).await?;
-        let (kept, waiting_more) = size_limits::kept(plan);
-        let is_new = |it: &Kept| {
-            let is_unpruned =
-                it.reason == KeptReason::FaultsElsewhere && desired.loaded.faults.is_empty();
-            (it.reason.is_waiting() || it.reason == KeptReason::OtherSource || is_unpruned)
-                && !record.kept.contains(it)
-        };
-        let has_updates = kept.iter().any(is_new) || waiting_more > record.waiting_more;
-        let previous = record.applied.as_ref();
-        // Clear the previous revision's refusal, which would look like an error of this one.
-        let ends_refusal = previous.is_some_and(|it| self.reporter.is_refused(it));
-        if !missing.is_empty() || has_updates || ends_refusal {
-            // Report first, so that users see what a slow upload is for, and do not consider
-            // waiting objects done once the revision is applied.
-            let status = StatusUpdate {
-                observed: Some(revision.clone()),
-                // Errors are reported only after the valid files are applied, because they mark a
-                // revision as finished. Until then, `Unknown` keeps other sources from assuming
-                // that it has none.
-                sync: match desired.loaded.faults.is_empty() {
-                    true => Sync::OutOfSync,
-                    false => Sync::Unknown,
-                },
-                errors: reported_errors(Some(revision), record),
-                holds: plan.holds.clone(),
-                kept,
-                waiting_more,
-                is_stopped: false,
-            };
-            // An object of an applied revision must stay listed as waiting until it has changed.
-            let is_later_step =
-                previous == Some(revision) && record.kept.iter().any(|it| it.reason.is_waiting());
-            if should_report && !is_later_step {
-                self.report_status(status, record, now).await?;
-            }
-            let (submitter, tip_watcher) = (&self.submitter, &mut self.tip_watcher);
-            execute::upload(
-                &self.git,
-                revision,
-                desired,
-                missing,
-                submitter,
-                tip_watcher,
-            )
-            .await?;
-        }
-        let loaded = (revision, &desired.loaded);
-        let mut blame = blame(&self.git, loaded, plan, &record.name, &self.mirror).await?;
-        if blame.author.is_none() {
-            blame.author = self.authors.author_of(&self.git, Some(revision)).await?;
-        }
-        let channels = (&mut self.submitter, &mut self.tip_watcher);
-        let mirror = &self.mirror;
-        let done =
-            execute::execute_plan(plan, revision, previous, desired, mirror, blame, channels)
-                .await?;
-        if done.is_ok() {
-            self.drift.record_reverts(plan, now);
-        }
-        match done {
-            // The next pass reports the refusal.
-            Err(refusal) => {
-                let faults = refused_renames(&refusal, plan, &desired.loaded, mirror.objects());
-                if !self.reporter.record_file_errors(revision, faults) {
-                    self.reporter.record_refusal(revision, refusal);
-                } else if previous == Some(revision) {
-                    // A retry must not change the revision's reported health.
-                    self.health.progress = Some((revision.clone(), Progress::Invalid));
-                }
-            }
-            Ok(()) if previous != Some(revision) => {
-                if self.is_releasing.replace(plan.waits_for_others()) == Some(true) {
-                    self.selector.record_superseded();
-                }
-                self.has_failure_hook = plan.stands_by;
-            }
-            Ok(()) => {}
-        }
-        self.mark_dirty();
-        Ok(())
     }
 }

@@ -104,14 +104,14 @@ struct SyncLoop {
 /// overlay, and stops when it is removed.
 ///
 /// *Guarantees*: no source waits for another's repository. None is fetched or read beyond its
-/// declarer's current permissions. A loop that cannot start reports why and is retried. No soak
-/// time from before this call counts towards a promotion. All loops share one copy of the kernel's
+/// declarer's current permissions. A loop that cannot start reports why and is retried. Time
+/// without a leader does not count towards a promotion. All loops share one copy of the kernel's
 /// rows and kinds.
 pub async fn run_sources(
     context: SupervisorContext,
     mut declarations: watch::Receiver<Declarations>,
 ) {
-    end_soaks(&*(context.port)(), &(context.hooks)("startup")).await;
+    pause_soaks(&*(context.port)(), &(context.hooks)("startup")).await;
     let mut fetchers: BTreeMap<String, Fetcher> = BTreeMap::new();
     let mut sync_loops: BTreeMap<String, SyncLoop> = BTreeMap::new();
     let mut swept = None;
@@ -199,27 +199,20 @@ pub async fn run_sources(
     }
 }
 
-/// Resets the soak of every environment; its loop then starts a new one. Health has gone unobserved
-/// for an unknown time, and agents have yet to report the tasks that died meanwhile.
-pub(crate) async fn end_soaks(port: &dyn KernelPort, hooks: &ReconcilerHooks) {
+/// Pauses the soak of every environment until its loop sees it healthy. Health has gone unobserved
+/// for an unknown time, which the kernel does not count.
+pub(crate) async fn pause_soaks(port: &dyn KernelPort, hooks: &ReconcilerHooks) {
     // A single heartbeat: if this takes longer, the watchdog reports it in the cluster's status.
     (hooks.on_heartbeat)(
-        "resets soak timers, and no declared source syncs until then",
+        "pauses soaks, and no declared source syncs until then",
         RETRY_INTERVAL * 6,
     );
     let mirror = source_rows(port).await;
-    let mut ends: Vec<RecordFate> = mirror.sources().filter_map(end_of_soak).collect();
+    let mut ends: Vec<RecordFate> = mirror.sources().filter_map(pause_of_soak).collect();
     ends.retain(|it| declared::source_key(&it.source).is_some_and(|key| key.kind == ENVIRONMENT));
     for update in ends {
         let request = Request::RecordFate(update.clone());
-        while !submit(
-            port,
-            &update.source,
-            "reset the soak timer",
-            request.clone(),
-        )
-        .await
-        {
+        while !submit(port, &update.source, "pause the soak", request.clone()).await {
             tokio::time::sleep(RETRY_INTERVAL).await;
         }
     }
@@ -267,14 +260,8 @@ pub async fn report_blocked(port: &dyn KernelPort, source: &str, message: String
 
 async fn report_hold(port: &dyn KernelPort, source: &str, record: SourceRecord, held: Held) {
     // Without a loop its objects' health is unobserved, so nothing may soak.
-    if let Some(update) = end_of_soak(&record) {
-        submit(
-            port,
-            source,
-            "reset the soak timer",
-            Request::RecordFate(update),
-        )
-        .await;
+    if let Some(update) = pause_of_soak(&record) {
+        submit(port, source, "pause the soak", Request::RecordFate(update)).await;
     }
     if record.sync != object::Sync::Unknown || record.held.as_ref() != Some(&held) {
         tracing::warn!(source, reason = held.message, "the source is blocked");
@@ -283,14 +270,16 @@ async fn report_hold(port: &dyn KernelPort, source: &str, record: SourceRecord, 
     }
 }
 
-/// The update that ends a source's soak, if one is running.
-fn end_of_soak(record: &SourceRecord) -> Option<RecordFate> {
-    let (applied, _) = record.healthy()?;
+/// The update that pauses a source's soak, if one is running.
+fn pause_of_soak(record: &SourceRecord) -> Option<RecordFate> {
+    let is_running = record.healthy().is_some() || record.soak().clock.is_some();
+    let applied = record.applied.as_ref().filter(|_| is_running)?;
     Some(RecordFate {
         source: record.name.clone(),
         revision: applied.clone(),
         health: Health::Progressing,
         message: String::new(),
+        object: None,
     })
 }
 

@@ -7,7 +7,7 @@ use kelson_model::object::{Health, Sync};
 use super::fake_kernel::InjectedFailure;
 use super::stepped_loop::SteppedLoop;
 use crate::config::ReconcilerHooks;
-use crate::sync::supervisor::{end_soaks, report_blocked};
+use crate::sync::supervisor::{pause_soaks, report_blocked};
 
 #[tokio::test]
 async fn a_blocked_source_is_reported_once_and_recovers() {
@@ -44,7 +44,7 @@ async fn retrying_a_soak_reset_does_not_feed_the_watchdog() {
         kernel.inject_failure("fate", InjectedFailure::Lost);
     }
     tokio::time::pause();
-    end_soaks(kernel, &hooks).await;
+    pause_soaks(kernel, &hooks).await;
     kernel.inspect(|state| {
         assert_eq!(state.notes.len(), 1);
         assert_eq!(state.source.health(), Health::Progressing);

@@ -438,6 +438,7 @@ impl State {
                 self.source.errors = report.errors;
                 self.source.waiting_more = report.waiting_more;
                 self.source.kept = report.kept;
+                self.source.outlook = report.outlook;
                 self.source.observed_by = report.observed_by;
                 self.source.applied_by = report.applied_by;
                 self.publish_source();

@@ -8,4 +8,3 @@ pub(crate) mod history;
 pub(crate) mod overrides;
 pub(crate) mod rollback;
 pub(crate) mod source;
-mod stale_target;

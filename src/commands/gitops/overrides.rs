@@ -3,29 +3,36 @@
 
 use std::path::Path;
 use std::process::Command;
+use std::time::Duration;
 
 use anyhow::{Context as _, Result};
 use clap::Args;
 use kelson_api_client::Client;
 use kelson_api_client::object_query;
+use kelson_model::code::Code;
 use kelson_model::declared::{self, ENVIRONMENT, SourceSpec};
 use kelson_model::id::Revision;
 use kelson_model::object::{Health, ObjectKey};
 use kelson_model::overrides::{Order, Override, SetOverride};
 use kelson_model::quantity::Millis;
+use kelson_model::report::SourceStatus;
 use kelson_model::request::Request;
 use kelson_model::source::SourceRecord;
 use kelson_model::view::ObjectView;
 use kelson_reconciler::source::open_repository;
 
-use super::source::{SourceFlag, print_result, source_objects};
-use super::{history, stale_target};
+use super::history;
+use super::source::{SourceFlag, print_result, source_objects, widest_status};
 use crate::commands::inspect::status::short_revision;
 use crate::commands::manifests::local::resolve_revision;
 use crate::commands::options::lists::source_statuses;
 use crate::commands::options::target::Target;
 use crate::context::Context;
 use crate::exit::{Exit, Failure};
+
+/// The delays before a refused unpin or resume is retried. The leader may not have read a commit
+/// that was made just before.
+const RETRY_DELAYS: [Duration; 2] = [Duration::from_millis(500), Duration::from_millis(2500)];
 
 /// The flags that all overrides share.
 #[derive(Debug, Args)]
@@ -43,7 +50,7 @@ pub(super) struct OverrideFlags {
 pub(crate) struct Resume {
     #[command(flatten)]
     what: SuspendTarget,
-    /// Resume even if that reverts a manual change that is newer than the source's revision
+    /// Resume even if that reverts a manual change that is not in git
     #[arg(long)]
     anyway: bool,
     /// The default
@@ -56,6 +63,9 @@ pub(crate) struct Resume {
 pub(crate) struct Unpin {
     #[command(flatten)]
     which: SourceFlag,
+    /// Refuse unless the source is pinned to this revision [default: its current pin]
+    #[arg(long, value_name = "REVISION")]
+    revision: Option<String>,
     /// Unpin even if that brings back what was rolled back
     #[arg(long)]
     anyway: bool,
@@ -92,6 +102,9 @@ pub(crate) struct Pin {
     which: SourceFlag,
     #[command(flatten)]
     terms: OverrideFlags,
+    /// Pin it even if it has a release that was rolled back
+    #[arg(long)]
+    anyway: bool,
 }
 
 /// The arguments of `promote`.
@@ -111,6 +124,12 @@ pub(crate) struct Promote {
     /// Promote even if the revision is unhealthy
     #[arg(long)]
     force: bool,
+    /// Promote even if the revision has a release that was rolled back
+    #[arg(long, conflicts_with = "git")]
+    anyway: bool,
+    /// Refuse unless this is the revision to promote [default: the one that runs now]
+    #[arg(long, value_name = "REVISION")]
+    revision: Option<String>,
     /// Move this tag to the revision, locally and on origin, for other clusters to track
     #[arg(long, value_name = "TAG")]
     git: Option<String>,
@@ -130,6 +149,7 @@ impl Promote {
             reason: reason.unwrap_or_else(|| format!("from {from}")),
             lasts: self.lasts,
             soak: (!self.force).then_some(Millis(0)),
+            anyway: self.anyway,
             ..new_override(source, Order::Promote(revision), None)
         }
     }
@@ -141,14 +161,30 @@ pub(super) fn new_override(
     terms: Option<&OverrideFlags>,
 ) -> SetOverride {
     SetOverride {
-        source: source.to_owned(),
-        order,
-        lifts: false,
         reason: terms.map(|it| it.reason.clone()).unwrap_or_default(),
         lasts: terms.and_then(|it| it.lasts),
-        soak: None,
-        by_team: false,
+        ..SetOverride::new(source, order)
     }
+}
+
+/// Fails unless `found` is the revision that the user has named, if any.
+fn check_revision(typed: Option<&str>, found: &Revision, what: &str) -> Result<()> {
+    let Some(typed) = typed else {
+        return Ok(());
+    };
+    let is_prefix = typed.len() >= 7 && typed.bytes().all(|it| it.is_ascii_hexdigit());
+    let named = match is_prefix {
+        true => typed.to_ascii_lowercase(),
+        false => resolve_revision(typed)?.0,
+    };
+    if found.as_str().starts_with(&named) {
+        return Ok(());
+    }
+    let message = format!("{what} {}, not {}", found.short(), short_revision(&named));
+    let failure = Failure::new(Exit::Refused, message).with_code(Code::StalePlan);
+    Err(failure
+        .with_hint("review it with `kelson source`, and retry")
+        .into())
 }
 
 /// Submits an override and prints its consequence.
@@ -164,7 +200,17 @@ pub(crate) async fn submit(
     } else {
         set.order.to_string()
     };
-    client.submit(Request::SetOverride(set)).await?;
+    let mut delays = RETRY_DELAYS.iter().filter(|_| set.lifts);
+    while let Err(error) = client.submit(Request::SetOverride(set.clone())).await {
+        let failure = Failure::from(error);
+        match delays
+            .next()
+            .filter(|_| failure.code == Some(Code::WouldUndo.into()))
+        {
+            Some(delay) => tokio::time::sleep(*delay).await,
+            None => return Err(failure.into()),
+        }
+    }
     print_result(
         context,
         &source,
@@ -219,36 +265,29 @@ pub(crate) fn blocking_override(overrides: &[Override]) -> Option<String> {
     ))
 }
 
-/// Warns that suspending a source does not suspend Environments. `others` are the names of all
-/// sources.
-fn environment_caveat<'a>(
-    set: &SetOverride,
-    mut others: impl Iterator<Item = &'a str>,
-) -> &'static str {
-    let is_environment =
-        |it: &str| declared::source_key(it).is_some_and(|key| key.kind == ENVIRONMENT);
-    let is_whole = set.order == Order::Suspend(None) && !set.lifts;
-    match is_whole && !is_environment(&set.source) && others.any(is_environment) {
-        true => {
-            "; Environments that read its repository keep syncing unless they are suspended too"
+/// The status of the source that a suspension belongs to, if the caller may read it.
+async fn status_of(
+    client: &Client,
+    source: &str,
+    order: &Order,
+    context: &Context,
+) -> Result<Option<SourceStatus>> {
+    let sources = match order {
+        Order::Suspend(Some(key)) => source_statuses(client, Some(&key.namespace)).await?,
+        Order::Suspend(None) | Order::Pin(_) | Order::Promote(_) | Order::Approve(_) => {
+            widest_status(client, context).await?.0.sources
         }
-        false => "",
-    }
+    };
+    Ok(sources.into_iter().find(|it| it.name == source))
 }
 
-/// Adds the [`blocking_override`] and other caveats to the message for a suspend or resume.
-async fn with_caveats(client: &Client, set: &SetOverride, consequence: &str) -> String {
-    let limit = match &set.order {
-        Order::Suspend(object) => object.as_ref().map(|key| &key.namespace),
-        Order::Pin(_) | Order::Promote(_) | Order::Approve(_) => None,
-    };
-    let sources = source_statuses(client, limit).await;
-    let source = sources.iter().flatten().find(|it| it.name == set.source);
-    let beside = environment_caveat(set, sources.iter().flatten().map(|it| it.name.as_str()));
-    match source.and_then(|it| blocking_override(&it.overrides)) {
-        Some(detour) => format!("{consequence}; {detour}{beside}"),
-        None => format!("{consequence}{beside}"),
-    }
+/// Adds to the message for a suspend or resume what else keeps new commits from being applied.
+fn with_caveats(status: Option<&SourceStatus>, consequence: &str) -> String {
+    let parent = status.and_then(|it| it.suspended_with.as_ref());
+    let parent = parent.map(|it| format!("it stays suspended until `kelson resume --source {it}`"));
+    let detour = status.and_then(|it| blocking_override(&it.overrides));
+    let parts = [Some(consequence.to_owned()), parent, detour];
+    Vec::from_iter(parts.into_iter().flatten()).join("; ")
 }
 
 pub(crate) async fn suspend(arguments: &Suspend, context: &Context) -> Result<Exit> {
@@ -265,24 +304,34 @@ pub(crate) async fn suspend(arguments: &Suspend, context: &Context) -> Result<Ex
         "tasks keep running; syncing and drift correction are paused until `kelson resume \
              {what}`"
     );
-    let consequence = with_caveats(&client, &set, &consequence).await;
+    // A suspension is urgent, so it does not depend on the caveats.
+    let status = status_of(&client, &source, &set.order, context).await;
+    let consequence = with_caveats(status.ok().flatten().as_ref(), &consequence);
     submit(&client, context, set, &consequence).await
 }
 
 pub(crate) async fn resume(arguments: &Resume, context: &Context) -> Result<Exit> {
     let client = context.client().await?;
     let (source, order) = arguments.what.find(&client, context).await?;
-    if let Order::Suspend(object) = &order
-        && !arguments.anyway
+    let status = status_of(&client, &source, &order, context).await?;
+    let mut overrides = status.iter().flat_map(|it| &it.overrides);
+    let seen = overrides.find(|it| it.order == order).map(|it| it.at);
+    if let Some(parent) = status.as_ref().and_then(|it| it.suspended_with.as_ref())
+        && seen.is_none()
     {
-        let stale = stale_target::of_resume(&client, context, &source, object.as_ref()).await;
-        stale_target::refuse(stale)?;
+        let message = format!("{source} is suspended because {parent} is");
+        let failure = Failure::new(Exit::Refused, message).with_code(Code::OverrideRefused);
+        return Err(failure
+            .with_hint(format!("run `kelson resume --source {parent}`"))
+            .into());
     }
     let set = SetOverride {
         lifts: true,
-        ..new_override(&source, order, None)
+        seen,
+        anyway: arguments.anyway,
+        ..SetOverride::new(&source, order)
     };
-    let consequence = with_caveats(&client, &set, "syncing and drift correction are resumed").await;
+    let consequence = with_caveats(status.as_ref(), "syncing and drift correction are resumed");
     submit(&client, context, set, &consequence).await
 }
 
@@ -302,13 +351,16 @@ pub(crate) async fn pin(arguments: &Pin, context: &Context) -> Result<Exit> {
         Some(revision) => revision,
         None => resolve_revision(typed)?.0.parse()?,
     };
-    let set = new_override(&source, Order::Pin(revision), Some(&arguments.terms));
+    let set = SetOverride {
+        anyway: arguments.anyway,
+        ..new_override(&source, Order::Pin(revision), Some(&arguments.terms))
+    };
     submit(&client, context, set, &pin_notice(&source)).await
 }
 
 pub(crate) async fn unpin(arguments: &Unpin, context: &Context) -> Result<Exit> {
     let client = context.client().await?;
-    let (source, limit) = arguments.which.find(&client, context).await?;
+    let (source, _) = arguments.which.find(&client, context).await?;
     let promoted = source
         .overrides
         .iter()
@@ -316,16 +368,18 @@ pub(crate) async fn unpin(arguments: &Unpin, context: &Context) -> Result<Exit> 
     let consequence = promoted.map_or("it tracks git again".to_owned(), |it| {
         format!("it is {} again", it.order)
     });
-    let mut orders = source.overrides.iter().map(|it| it.order.clone());
-    let Some(order) = orders.find(|order| matches!(order, Order::Pin(_))) else {
+    let pin = source.overrides.iter().find_map(|it| match &it.order {
+        Order::Pin(revision) => Some((revision, it)),
+        Order::Suspend(_) | Order::Promote(_) | Order::Approve(_) => None,
+    });
+    let Some((revision, pin)) = pin else {
         return Err(Failure::new(Exit::Refused, format!("{} is not pinned", source.name)).into());
     };
-    if !arguments.anyway {
-        stale_target::refuse(stale_target::of_unpin(&client, limit.as_ref(), &source).await)?;
-    }
+    let what = format!("{} is pinned to", source.name);
+    check_revision(arguments.revision.as_deref(), revision, &what)?;
     let set = SetOverride {
-        lifts: true,
-        ..new_override(&source.name, order, None)
+        anyway: arguments.anyway,
+        ..SetOverride::lifting(&source.name, pin)
     };
     submit(&client, context, set, &consequence).await
 }
@@ -372,6 +426,8 @@ pub(crate) async fn promote(arguments: &Promote, context: &Context) -> Result<Ex
         return Err(Failure::new(Exit::Refused, message).with_hint(hint).into());
     };
     let revision: Revision = applied.parse()?;
+    let what = format!("{} is at", from.name);
+    check_revision(arguments.revision.as_deref(), &revision, &what)?;
     if let Some(tag) = &arguments.git {
         move_tag(tag, &revision)?;
         return print_result(
@@ -477,13 +533,15 @@ mod tests {
     }
 
     #[test]
-    fn suspending_a_source_warns_that_environments_keep_syncing() {
-        let is_told = |source: &str, other: &str| {
-            let set = new_override(source, Order::Suspend(None), None);
-            !environment_caveat(&set, [source, other].into_iter()).is_empty()
-        };
-        assert!(is_told("Source/shop", "Environment/staging"));
-        assert!(!is_told("Source/shop", "dev"));
-        assert!(!is_told("Environment/prod", "Environment/staging"));
+    fn a_named_revision_must_be_the_one_that_was_found() {
+        let found: Revision = "ab".repeat(20).parse().unwrap();
+        let check =
+            |typed| check_revision(typed, &found, "staging is at").map_err(|it| it.to_string());
+        assert_eq!([check(None), check(Some("ABABABA"))], [Ok(()), Ok(())]);
+        let refused = check(Some("1234567")).unwrap_err();
+        assert!(
+            refused.contains("staging is at abababa, not 1234567"),
+            "{refused}"
+        );
     }
 }

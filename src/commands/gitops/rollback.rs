@@ -40,6 +40,9 @@ pub(crate) struct Rollback {
     /// Confirm the deletion of objects that the last change did not create
     #[arg(long)]
     yes: bool,
+    /// Roll back even to a revision with a release that was itself rolled back
+    #[arg(long)]
+    anyway: bool,
     /// Show the plan and change nothing
     #[arg(long)]
     dry_run: bool,
@@ -70,7 +73,8 @@ pub(crate) async fn run(arguments: &Rollback, context: &Context) -> Result<Exit>
         let hint = "add --yes to delete them, or roll back one workload with `kelson rollout undo`";
         return Err(refused(message.to_owned()).with_hint(hint).into());
     } else {
-        let set = new_override(&source, order.clone(), Some(&arguments.terms));
+        let mut set = new_override(&source, order.clone(), Some(&arguments.terms));
+        set.anyway = arguments.anyway;
         client.submit(Request::SetOverride(set)).await?;
         if let Err(error) = release_guard(&client, limit.as_ref(), &source, revision, plan).await {
             eprint_line(&sanitize(&format!("warning: {error}; see `kelson status`")));

@@ -362,6 +362,16 @@ pub(crate) fn render_source(source: &SourceStatus, palette: Palette) -> String {
             palette.paint(Tint::Warn, &sanitize(&entry.to_string()))
         ));
     }
+    if let Some(waiting) = &source.waiting
+        && source.applied.as_deref() != Some(waiting.revision.as_str())
+    {
+        let note = match waiting.restores.is_empty() {
+            true => "",
+            false => ", and still has a rolled-back release",
+        };
+        let short = waiting.revision.short();
+        text.push_str(&format!("{short} waits for `kelson unpin`{note}\n"));
+    }
     let only = source.held.iter().filter(|_| source.holds.is_empty());
     for held in source.holds.iter().chain(only) {
         text.push_str(&format!(

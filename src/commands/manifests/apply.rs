@@ -45,6 +45,9 @@ pub(crate) struct Apply {
     /// [default: no expiry]
     #[arg(long = "for", value_name = "DURATION")]
     lasts: Option<Millis>,
+    /// Pin the revision even if it has a release that was rolled back
+    #[arg(long)]
+    anyway: bool,
 }
 
 /// A saved plan, with the state that it was computed against.
@@ -189,8 +192,8 @@ impl SavedPlan {
     fn blocker(&self, mirror: &Mirror, now: WallTime) -> Option<Failure> {
         let source = &self.source;
         let record = mirror.source(source);
-        let (why, hint) = match record.and_then(|it| it.suspension(None, now)) {
-            Some(by) => (
+        let (why, hint) = match record.and_then(|it| mirror.suspension(it, now)) {
+            Some((_, by)) => (
                 by.to_string(),
                 "run `kelson resume`; to block newer commits, pin the source first",
             ),
@@ -242,13 +245,10 @@ pub(crate) async fn run(arguments: &Apply, context: &Context) -> Result<Exit> {
             return Err(blocker.into());
         }
         let set = SetOverride {
-            source: source.clone(),
-            order: Order::Pin(revision.clone()),
-            lifts: false,
             reason: "a saved plan".to_owned(),
             lasts: arguments.lasts,
-            soak: None,
-            by_team: false,
+            anyway: arguments.anyway,
+            ..SetOverride::new(source, Order::Pin(revision.clone()))
         };
         let consequence = "the source is pinned to it; newer commits wait until `kelson unpin`";
         return submit(&client, context, set, consequence).await;
@@ -280,13 +280,9 @@ pub(crate) async fn run(arguments: &Apply, context: &Context) -> Result<Exit> {
         None => "it is applied when a commit produces the same plan",
     };
     let set = SetOverride {
-        source: source.clone(),
-        order: Order::Approve(digest),
-        lifts: false,
         reason: names.join(", "),
         lasts: Some(arguments.lasts.unwrap_or(DEFAULT_APPROVAL_TTL)),
-        soak: None,
-        by_team: false,
+        ..SetOverride::new(source, Order::Approve(digest))
     };
     submit(&client, context, set, consequence).await
 }

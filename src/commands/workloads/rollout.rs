@@ -2,6 +2,9 @@
 
 use anyhow::Result;
 use clap::{Args, Subcommand};
+use kelson_api_client::object_query;
+use kelson_model::object::ObjectKey;
+use kelson_model::view::ObjectView;
 use serde_json::json;
 
 use super::rollout_status::{self, RolloutStatus};
@@ -22,7 +25,7 @@ enum RolloutAction {
     /// Follow a rollout until it completes or fails
     Status(RolloutStatus),
     /// Advance the rollout past its current step
-    Promote(WorkloadArgument),
+    Promote(Promote),
     /// Stop updating further slots
     Pause(WorkloadArgument),
     /// Resume a paused rollout
@@ -42,13 +45,40 @@ struct WorkloadArgument {
     name: String,
 }
 
+#[derive(Debug, Args)]
+struct Promote {
+    #[command(flatten)]
+    which: WorkloadArgument,
+    /// Refuse unless the rollout is at this step [default: the step that it is at now]
+    #[arg(long, value_name = "N")]
+    step: Option<u32>,
+    /// Refuse unless this generation is being rolled out [default: the current one]
+    #[arg(long, value_name = "N")]
+    generation: Option<u64>,
+}
+
+/// Passes one step of one generation, even if another request or a commit gets there first.
+async fn promote(arguments: &Promote, context: &Context) -> Result<Exit> {
+    let name = &arguments.which.name;
+    let bare = name.rsplit('/').next().unwrap_or(name);
+    let key = ObjectKey::new("Service", context.namespace()?, bare);
+    let client = context.client().await?;
+    let ObjectView { status, .. } = client.get_as("/v1/object", &object_query(&key)).await?;
+    let seen = json!({
+        "name": name,
+        "generation": arguments.generation.unwrap_or(status.generation),
+        "step": arguments.step.or(status.rollout.and_then(|it| it.step)),
+    });
+    call_for_workload(context, "service", "promote", seen).await
+}
+
 pub(crate) async fn run(arguments: &Rollout, context: &Context) -> Result<Exit> {
     let (verb, WorkloadArgument { name }) = match &arguments.verb {
         RolloutAction::Status(status) => return rollout_status::run(status, context).await,
         RolloutAction::Abort(it) => return rollout_undo::abort(it, context).await,
         RolloutAction::Undo(it) => return rollout_undo::undo(it, context).await,
         RolloutAction::History(it) => return rollout_undo::history(it, context).await,
-        RolloutAction::Promote(which) => ("promote", which),
+        RolloutAction::Promote(it) => return promote(it, context).await,
         RolloutAction::Pause(which) => ("pause", which),
         RolloutAction::Resume(which) => ("resume", which),
     };

@@ -7,6 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::member::MemberRow;
 use crate::object::{Health, ObjectKey, Origin, RolloutState, Sync};
+use crate::outlook::WaitingRevision;
 use crate::overrides::Override;
 use crate::resources::Resources;
 use crate::source::{Fault, Held, Kept};
@@ -168,6 +169,12 @@ pub struct SourceStatus {
     /// is.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub next_promotion: Option<String>,
+    /// The revision that waits behind its pin, once the leader has read it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub waiting: Option<WaitingRevision>,
+    /// For an Environment: the source that it reads, while that one's suspension applies to it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub suspended_with: Option<String>,
 }
 
 /// GET /v1/fetch: the leader's last fetch of the repository that a source reads.
@@ -293,6 +300,9 @@ pub struct TaskCounts {
 pub struct Rollout {
     /// The state.
     pub state: RolloutState,
+    /// The step that a Service's rollout is at, from 1.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub step: Option<u32>,
 }
 
 /// `kelson tasks -o json`, GET /v1/tasks.

@@ -26,6 +26,19 @@ pub struct SourceView {
     pub healthy_since: Option<String>,
     /// The namespace whose operators may roll it back; absent if that needs a cluster-wide role.
     pub operator_namespace: Option<String>,
+    /// The revision that is promoted to it next if the preceding environment stays healthy.
+    pub promotion: Option<NextPromotion>,
+}
+
+/// An automatic promotion that is expected.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, JsonSchema)]
+pub struct NextPromotion {
+    /// The revision.
+    pub revision: Revision,
+    /// When its soak is complete.
+    #[serde(with = "crate::time::rfc3339")]
+    #[schemars(with = "String")]
+    pub due: crate::time::WallTime,
 }
 
 /// The settings of a Source or Environment, with references resolved to source names.

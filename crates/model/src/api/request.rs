@@ -10,6 +10,7 @@ use crate::code::ToldCode;
 use crate::drift::DriftItem;
 use crate::id::{AgentId, Digest, Index, Revision, TaskId, VolumeId};
 use crate::object::{DesiredObject, Health, Namespace, ObjectKey, Sync};
+use crate::outlook::Outlook;
 use crate::overrides::SetOverride;
 use crate::principal::Principal;
 use crate::quantity::Millis;
@@ -128,6 +129,9 @@ pub struct RecordFate {
     pub health: Health,
     /// A message that names that object.
     pub message: String,
+    /// That object, if it is degraded.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub object: Option<ObjectKey>,
 }
 
 /// Asks the leader to fetch a source's repository now.
@@ -269,6 +273,9 @@ pub struct SourceReport {
     /// The author of the applied revision.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub applied_by: Option<String>,
+    /// What ending its overrides would do.
+    #[serde(default, skip_serializing_if = "Outlook::is_empty")]
+    pub outlook: Outlook,
 }
 
 /// The drift of one source.

@@ -90,9 +90,9 @@ impl Override {
         Some(WallTime(self.at.0.saturating_add(self.lasts?.0)))
     }
 
-    /// Whether it pins or suspends a whole source, and only a cluster-wide role may end it.
+    /// Whether it is a pin or a suspension that only a cluster-wide role may end or work around.
     pub fn binds_team(&self) -> bool {
-        !self.by_team && matches!(self.order, Order::Pin(_) | Order::Suspend(None))
+        !self.by_team && matches!(self.order, Order::Pin(_) | Order::Suspend(_))
     }
 
     /// Whether it has not expired.
@@ -123,7 +123,7 @@ pub struct SetOverride {
     pub source: String,
     /// Its effect.
     pub order: Order,
-    /// Whether to lift the override that this order would replace, instead of setting one.
+    /// Whether to lift the override with this order, instead of setting one.
     #[serde(default)]
     pub lifts: bool,
     /// The reason to record.
@@ -135,7 +135,57 @@ pub struct SetOverride {
     /// For a promotion: how long the revision must have been healthy in the preceding environment.
     #[serde(default)]
     pub soak: Option<Millis>,
+    /// For lifting: the `at` of the override that the user saw. The request is rejected if it has
+    /// been set again since.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[serde(with = "rfc3339::optional")]
+    #[schemars(with = "Option<String>")]
+    pub seen: Option<WallTime>,
+    /// Whether to proceed even if that brings back a rolled-back release, or reverts a manual
+    /// change that is not in git.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub anyway: bool,
+    /// Marks a promotion by the reconciler.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub automatic: Option<Automatic>,
     /// Whether the caller has only a namespace role. Set by the member that authorizes the request.
     #[serde(skip)]
     pub by_team: bool,
+}
+
+impl SetOverride {
+    /// A request to set an override that has no reason and does not expire.
+    pub fn new(source: &str, order: Order) -> Self {
+        Self {
+            source: source.to_owned(),
+            order,
+            lifts: false,
+            reason: String::new(),
+            lasts: None,
+            soak: None,
+            seen: None,
+            anyway: false,
+            automatic: None,
+            by_team: false,
+        }
+    }
+
+    /// A request to lift exactly this override.
+    pub fn lifting(source: &str, seen: &Override) -> Self {
+        Self {
+            lifts: true,
+            seen: Some(seen.at),
+            ..Self::new(source, seen.order.clone())
+        }
+    }
+}
+
+/// What an automatic promotion changes.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub enum Automatic {
+    /// The environment gets a new version.
+    Version,
+    /// Only its revision, so the last promotion is extended and no new one is recorded.
+    Revision,
 }

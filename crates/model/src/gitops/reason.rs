@@ -160,6 +160,11 @@ impl HoldReason {
         )
     }
 
+    /// Whether the revision does not descend from the applied one.
+    pub fn is_history(&self) -> bool {
+        matches!(self, Self::ForcePush | Self::Behind)
+    }
+
     /// Whether the hold is deliberate, not a failure.
     pub fn is_intentional(&self) -> bool {
         matches!(

@@ -1,5 +1,7 @@
 //! The stored status of a source: its revisions, diagnostics, holds and overrides.
 
+use std::borrow::Cow;
+
 use schemars::JsonSchema;
 use serde::de::IgnoredAny;
 use serde::{Deserialize, Deserializer, Serialize};
@@ -7,10 +9,12 @@ use serde::{Deserialize, Deserializer, Serialize};
 use crate::code::{Code, ToldCode};
 use crate::id::{Digest, Index, Revision};
 use crate::object::{Health, ObjectKey, Sync};
+use crate::outlook::{Outlook, RolledBack};
 use crate::overrides::{Order, Override};
 use crate::quantity::Millis;
 use crate::reason::{HoldReason, KeptReason};
-use crate::time::WallTime;
+use crate::soak::{Soak, SoakClock, Version};
+use crate::time::{ClusterTime, WallTime};
 
 /// A diagnostic for a manifest, a commit or a request. Each code has a page under docs/errors.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
@@ -268,14 +272,36 @@ pub struct SourceRecord {
     /// reconciler's watch includes it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub held_deletion: Option<HeldDeletion>,
-    /// The [selection](crate::declared::selection_digest) with which `applied` was first accepted,
-    /// or its deletions were confirmed. Only the reconciler's watch includes it.
+    /// The [selection](crate::declared::selection_digest) that its objects come from, or that was
+    /// confirmed. Only the reconciler's watch includes it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub selection: Option<Digest>,
     /// While changes wait for their wave: the revisions whose objects they wait for. Absent until a
     /// revision is accepted at cluster version 5. Only the reconciler's watch includes it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub unfinished: Option<Vec<Revision>>,
+    /// The soak of an environment; see [`SourceRecord::soak`].
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub soak: Option<Soak>,
+    /// The releases that it has rolled back, oldest first.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub rolled_back: Vec<RolledBack>,
+    /// What ending its overrides would do.
+    #[serde(default, skip_serializing_if = "Outlook::is_empty")]
+    pub outlook: Outlook,
+    /// What undecided holds compare with.
+    #[serde(default, skip_serializing_if = "is_zero")]
+    pub baselines: Baselines,
+}
+
+/// The revisions that were applied when holds began that are neither confirmed nor reverted. A pin
+/// or a partly valid commit moves the applied revision, and must not hide their cause.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+pub struct Baselines {
+    /// For rewritten history.
+    pub history: Option<Revision>,
+    /// For destructive changes.
+    pub changes: Option<Revision>,
 }
 
 /// The prune guard's last hold. It outlives the reports that omit it, such as those of an invalid
@@ -324,6 +350,41 @@ impl SourceRecord {
         let is_match =
             |it: &&Override| matches!(&it.order, Order::Suspend(of) if of.as_ref() == object);
         self.active_overrides(now).find(is_match)
+    }
+
+    /// The suspension of its parent source that an Environment obeys. A later pin of the
+    /// Environment takes precedence, so that it can still be rolled back.
+    pub fn inherited_suspension<'a>(
+        &self,
+        parent: &'a Self,
+        now: WallTime,
+    ) -> Option<&'a Override> {
+        let suspension = parent.suspension(None, now);
+        suspension.filter(|it| self.pinned(now).is_none_or(|pin| pin.at < it.at))
+    }
+
+    /// Its pin, as opposed to a promotion.
+    pub fn pinned(&self, now: WallTime) -> Option<&Override> {
+        let mut overrides = self.active_overrides(now);
+        overrides.find(|it| matches!(it.order, Order::Pin(_)))
+    }
+
+    /// The promoted revision, even if a pin takes precedence.
+    pub fn promoted(&self, now: WallTime) -> Option<&Revision> {
+        self.active_overrides(now).find_map(|it| match &it.order {
+            Order::Promote(revision) => Some(revision),
+            Order::Suspend(_) | Order::Pin(_) | Order::Approve(_) => None,
+        })
+    }
+
+    /// The revision that a new one must descend from.
+    pub fn history_baseline(&self) -> Option<&Revision> {
+        self.baselines.history.as_ref().or(self.applied.as_ref())
+    }
+
+    /// The revision that the guard for destructive changes compares a new one with.
+    pub fn changes_baseline(&self) -> Option<&Revision> {
+        self.baselines.changes.as_ref().or(self.applied.as_ref())
     }
 
     /// The pinned or promoted revision, with its override.
@@ -379,10 +440,22 @@ impl SourceRecord {
         Some((self.applied.as_ref()?, fate.since))
     }
 
-    /// The applied revision, if it is healthy, and when it completes `soak`.
-    pub fn soaked(&self, soak: Millis) -> Option<(&Revision, WallTime)> {
-        let (revision, since) = self.healthy()?;
-        Some((revision, WallTime(since.0.saturating_add(soak.0))))
+    /// The soak of its versions. Until one is stored, the applied revision is the only version.
+    pub fn soak(&self) -> Cow<'_, Soak> {
+        if let Some(soak) = &self.soak {
+            return Cow::Borrowed(soak);
+        }
+        let mut soak = Soak::default();
+        if let Some((revision, wall)) = self.healthy() {
+            let cluster = ClusterTime(0);
+            soak.clock = Some(SoakClock { wall, cluster });
+            soak.versions.push(Version {
+                revision: revision.clone(),
+                soaked: Some(Millis(0)),
+                changes: Default::default(),
+            });
+        }
+        Cow::Owned(soak)
     }
 
     /// The prune guard's hold that is neither confirmed nor reverted, if any.

@@ -90,6 +90,31 @@ pub mod rfc3339 {
         let millis = u64::try_from(time.as_millisecond()).map_err(D::Error::custom)?;
         Ok(WallTime(millis))
     }
+
+    /// The same for an optional time.
+    pub mod optional {
+        use serde::{Deserialize, Deserializer, Serialize, Serializer};
+
+        use super::WallTime;
+
+        #[derive(Serialize, Deserialize)]
+        struct Text(#[serde(with = "super")] WallTime);
+
+        /// Writes the time or null.
+        pub fn serialize<S: Serializer>(time: &Option<WallTime>, to: S) -> Result<S::Ok, S::Error> {
+            time.map(Text).serialize(to)
+        }
+
+        /// Parses an RFC 3339 time or null.
+        ///
+        /// # Errors
+        /// It is malformed or before 1970.
+        pub fn deserialize<'de, D: Deserializer<'de>>(
+            from: D,
+        ) -> Result<Option<WallTime>, D::Error> {
+            Ok(Option::<Text>::deserialize(from)?.map(|it| it.0))
+        }
+    }
 }
 
 #[cfg(test)]

@@ -98,6 +98,31 @@ pub struct TaskFailure {
     pub restarts: u32,
 }
 
+impl TaskFailure {
+    /// Crashes that are further apart than this many milliseconds are not a loop.
+    const LONGEST_LOOP: u64 = 3_600_000;
+    /// A loop has ended once this many times the length of the failed run has passed.
+    const RECOVERY_FACTOR: u64 = 3;
+
+    /// The length of the failed run, in milliseconds.
+    pub fn run_length(&self) -> Option<u64> {
+        Some(self.at.0.saturating_sub(self.started_at?.0))
+    }
+
+    /// If it repeats a crash: when the loop has ended, unless the task crashes again. `previous` is
+    /// the last failure of the same slot.
+    pub fn crash_loop_end(&self, previous: Option<&Self>) -> Option<WallTime> {
+        // A restart after a reboot is counted, but is not a crash.
+        let is_crash = |it: &Self| it.cause != FailureCause::NodeLost;
+        let is_repeated = self.restarts > 0 && is_crash(self) && previous.is_none_or(is_crash);
+        let run = self.run_length();
+        let run = run.filter(|it| is_repeated && *it <= Self::LONGEST_LOOP)?;
+        Some(WallTime(
+            self.at.0.saturating_add(run * Self::RECOVERY_FACTOR),
+        ))
+    }
+}
+
 /// A workload's record, GET /v1/object/record.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]

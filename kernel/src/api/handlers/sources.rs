@@ -12,6 +12,7 @@ use kelson_model::repository::{SourceSettings, SourceView};
 use kelson_model::source::SourceRecord;
 use kelson_state::State;
 use kelson_state::authz::{AccessScope, Requester};
+use kelson_state::report::next_promotion;
 use serde::Deserialize;
 
 use crate::api::http::{HttpError, HttpResult, QueryParams, list, offload, reply};
@@ -64,6 +65,7 @@ fn sources(
             operator_namespace: state
                 .operator_namespace(&status.name)
                 .map(|it| it.to_string()),
+            promotion: next_promotion(&state, &status.name),
             status,
         }
     });

@@ -111,6 +111,7 @@ pub(crate) async fn watch_rows(Shared(kernel): Shared<Kernel>, params: QueryPara
         name: params.name,
         omits_rows: params.rows == Some(false),
         is_brief: false,
+        is_extended: false,
     };
     let opened = watch::open_watch(&kernel, wanted, token).await;
     let opened = opened.map_err(|error| HttpError::no_leader(error.to_string()))?;

@@ -92,6 +92,7 @@ form!(AcknowledgeCaRotation { node, since });
 form!(RequestOrigin {
     rules_revision,
     from,
+    by_team since 5,
     #[cfg(feature = "next")] member since 6,
 });
 #[cfg(feature = "next")]

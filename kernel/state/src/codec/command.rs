@@ -1,7 +1,9 @@
 //! The registry of commands: their tags, encoding versions and required cluster versions.
 
 use kelson_model::code::Code;
+use kelson_model::outlook::Outlook;
 use kelson_model::request::Refusal;
+use kelson_model::soak::VERSIONS_SINCE;
 
 use super::error::CodecError;
 use super::reader::Reader;
@@ -74,7 +76,7 @@ commands! {
     8 FailFramework "failFramework" FIRST;
     9 Stage "stage" &[0, 2, 5];
     10 Accept "accept" &[0, 2, 5];
-    11 ReportSource "reportSource" FIRST;
+    11 ReportSource "reportSource" &[0, 5];
     12 RecordDrift "recordDrift" FIRST;
     13 SetField "setField" FIRST;
     14 StopTask "stopTask" FIRST;
@@ -126,8 +128,8 @@ commands! {
     95 HealTasks "healTasks" &[4];
     96 ResetLossLimit "resetLossLimit" &[4];
     97 UndoRollout "undoRollout" &[4, 5];
-    100 SetOverride "setOverride" &[2, 4];
-    101 RecordFate "recordFate" SECOND;
+    100 SetOverride "setOverride" &[2, 4, 5];
+    101 RecordFate "recordFate" &[2, 5];
     102 DeclareSource "declareSource" &[2, 5];
     103 RemoveObject "removeObject" SECOND;
     104 AskFetch "askFetch" SECOND;
@@ -222,5 +224,19 @@ impl Command {
     /// The command's display name.
     pub fn name(&self) -> &'static str {
         command_form(self).name
+    }
+
+    /// Drops the fields that only inform checks which the cluster version does not make yet.
+    pub fn restrict_to(&mut self, cluster_version: u32) {
+        if cluster_version >= VERSIONS_SINCE {
+            return;
+        }
+        if let Self::SetOverride(set) = self {
+            (set.seen, set.anyway, set.automatic) = (None, false, None);
+        } else if let Self::RecordFate(fate) = self {
+            fate.object = None;
+        } else if let Self::ReportSource(report) = self {
+            report.outlook = Outlook::default();
+        }
     }
 }

@@ -7,7 +7,7 @@ use super::command::{put_command, take_command};
 use super::error::CodecError;
 use super::reader::Reader;
 use super::schema::Form;
-use super::version::{EXTENDED_IN_NEXT, FORMAT_BYTE, Since, level_of, newest, take_format_byte};
+use super::version::{FORMAT_BYTE, Since, level_of, newest, take_format_byte};
 use super::writer::Writer;
 use crate::entry::{Entry, RequestOrigin};
 
@@ -15,7 +15,11 @@ use crate::entry::{Entry, RequestOrigin};
 pub const MAX_ENTRY_BYTES: usize = 256 * 1024;
 
 /// The cluster version that introduced each header version.
-const HEADER_SINCE: Since = EXTENDED_IN_NEXT;
+const HEADER_SINCE: Since = if cfg!(feature = "next") {
+    &[0, 5, 6]
+} else {
+    &[0, 5]
+};
 
 /// A decoded entry with the version that it requires.
 #[derive(Debug, Clone, PartialEq)]

@@ -2,14 +2,16 @@
 
 use kelson_model::alert::{Alert, AlertSeverity};
 use kelson_model::history::{Change, Happening, Operation, Outcome};
-use kelson_model::overrides::{Order, Override, SetOverride};
+use kelson_model::outlook::{Outlook, RollbackCause, RolledBack, WaitingRevision};
+use kelson_model::overrides::{Automatic, Order, Override, SetOverride};
 use kelson_model::request::{
     Accept, AskFetch, Confirm, DeclareSource, DriftReportUpdate, RecordFate, Refusal, RemoveObject,
     SetField, SetNamespace, SourceReport, Stage, StopTask,
 };
+use kelson_model::soak::{ChangeSet, ObjectChange, ObjectContent, Soak, SoakClock, Version};
 use kelson_model::source::{
-    Fault, Held, HeldDeletion, Kept, Pruned, Related, Release, Replacement, RevisionHealth,
-    SourceRecord,
+    Baselines, Fault, Held, HeldDeletion, Kept, Pruned, Related, Release, Replacement,
+    RevisionHealth, SourceRecord,
 };
 
 use super::error::CodecError;
@@ -25,7 +27,7 @@ form!(Accept {
 });
 form!(SourceReport {
     source as Name, branch as Name, observed, sync, held, holds, errors, prune_window, kept,
-    waiting_more, observed_by as Name, applied_by as Name,
+    waiting_more, observed_by as Name, applied_by as Name, outlook since 5,
 });
 form!(DriftReportUpdate { source as Name, items, is_delta });
 form!(SetField {
@@ -70,8 +72,51 @@ form!(SourceRecord {
     name as Name, branch as Name, observed, applied, sync, held, holds, errors,
     confirmed as Omitted, released, pruned, prune_window, kept, waiting_more, observed_by as Name,
     applied_by as Name, overrides since 2, fate since 2, asked since 2, consent since 2,
-    held_deletion since 4, selection since 4, unfinished since 5,
+    held_deletion since 4, selection since 4, unfinished since 5, soak since 5,
+    rolled_back since 5, outlook since 5, baselines since 5,
 });
+form!(Baselines { history, changes });
+form!(Soak {
+    versions,
+    clock,
+    is_stale,
+    pending,
+    crashing
+});
+form!(SoakClock { wall, cluster });
+form!(Version {
+    revision,
+    soaked,
+    changes
+});
+form!(ChangeSet {
+    changes,
+    is_truncated
+});
+form!(ObjectChange {
+    object,
+    index,
+    before,
+    is_release
+});
+form!(ObjectContent { all, release });
+form!(RolledBack {
+    object,
+    release,
+    revision,
+    from,
+    until,
+    cause,
+    is_under_pin
+});
+numbers!(RollbackCause, "cause of a rollback" { 0 = Workload, 1 = Pin, 2 = Replaced });
+form!(Outlook {
+    waiting,
+    committed,
+    unchanged,
+    selection
+});
+form!(WaitingRevision { revision, by as Name, restores });
 form!(HeldDeletion { hold, applied });
 form!(RevisionHealth {
     health,
@@ -79,8 +124,12 @@ form!(RevisionHealth {
     settled
 });
 form!(Override { order, by, reason, at, lasts, by_team since 4 });
-form!(SetOverride { source as Name, order, lifts, reason, lasts, soak, by_team since 4 });
-form!(RecordFate { source as Name, revision, health, message });
+form!(SetOverride {
+    source as Name, order, lifts, reason, lasts, soak, by_team since 4, seen since 5,
+    anyway since 5, automatic since 5,
+});
+numbers!(Automatic, "automatic promotion" { 0 = Version, 1 = Revision });
+form!(RecordFate { source as Name, revision, health, message, object since 5 });
 form!(AskFetch { source as Name });
 form!(RecordNotified { number });
 form!(RecordAlerts { transitions });

@@ -10,13 +10,6 @@ pub const FORMAT_BYTE: u8 = 2;
 /// The cluster version that introduced each encoding version, starting with version 1.
 pub(super) type Since = &'static [u32];
 
-/// The versions of an encoding that gains a field in the `next` test build.
-pub(super) const EXTENDED_IN_NEXT: Since = if cfg!(feature = "next") {
-    &[0, 6]
-} else {
-    &[0]
-};
-
 /// The newest encoding version that a cluster supports, and its level.
 pub(super) fn newest(
     versions: Since,

@@ -68,6 +68,7 @@ pub(crate) fn record_restarts(
                 task.workload(),
                 evidence(state, context, task, cause, exit, reason),
             );
+            state.track_crash(context, &failure);
             state.push_failure(workload, failure);
             state.count_restarts(workload, added);
             state.push_event_as(EventClass::Failure, event);

@@ -41,6 +41,7 @@ pub(crate) fn terminate_task(
         match failure_of(state, task).zip(task.exit()) {
             Some((cause, exit)) => {
                 let failure = evidence(state, context, task, cause, Some(exit), &exit.reason);
+                state.track_crash(context, &failure);
                 state.push_failure(task.workload(), failure);
                 state.push_event_as(EventClass::Failure, event);
             }

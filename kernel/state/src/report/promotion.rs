@@ -1,45 +1,92 @@
 //! Explains what the next promotion to an environment is waiting for.
 
 use kelson_model::code::Code;
+use kelson_model::id::Revision;
 use kelson_model::overrides::Order;
 use kelson_model::quantity::Millis;
 use kelson_model::reason::HoldReason;
+use kelson_model::repository::NextPromotion;
 use kelson_model::source::SourceRecord;
 use kelson_model::view::Explanation;
 
 use super::wording::line;
 use crate::state::State;
 
-/// The revision that is next to be promoted to a source, and when.
-pub fn explain_promotion(state: &State, source: &str) -> Option<Explanation> {
-    let spec = state.declaration(source)?;
-    let before = state.sources.get(&spec.preceding_environment(source)?)?;
-    let next = before.applied.as_ref()?;
-    let record = state.sources.get(source)?;
-    let mut overrides = record.overrides.iter();
-    if overrides.any(|it| matches!(&it.order, Order::Promote(it) if it == next)) {
-        return None;
+/// An environment whose predecessor runs something that it does not have yet.
+struct Pending<'a> {
+    record: &'a SourceRecord,
+    before: &'a SourceRecord,
+    /// The predecessor's revision.
+    newest: &'a Revision,
+    soak: Millis,
+}
+
+impl<'a> Pending<'a> {
+    fn of(state: &'a State, source: &str) -> Option<Self> {
+        let spec = state.declaration(source)?;
+        let before = state.sources.get(&spec.preceding_environment(source)?)?;
+        let pending = Self {
+            record: state.sources.get(source)?,
+            before,
+            newest: before.applied.as_ref()?,
+            soak: spec.soak.unwrap_or(Millis(0)),
+        };
+        (!pending.has(pending.newest)).then_some(pending)
     }
+
+    /// Whether this revision is promoted, or one with the same content.
+    fn has(&self, revision: &Revision) -> bool {
+        let mut overrides = self.record.overrides.iter();
+        self.record.outlook.unchanged.as_ref() == Some(revision)
+            || overrides.any(|it| matches!(&it.order, Order::Promote(it) if it == revision))
+    }
+
+    fn next(&self) -> Option<NextPromotion> {
+        let soak = self.before.soak();
+        let due = Vec::from_iter(soak.due(self.soak));
+        let passed = due.iter().rposition(|(it, _)| self.has(it));
+        let mut later = due.iter().skip(passed.map_or(0, |it| it + 1));
+        // The versions that were complete when the clock started have been promoted or skipped.
+        let start = soak.clock?.wall;
+        let soaking = later.clone().find(|(_, due)| *due > start);
+        let (revision, due) = soaking.or(later.next_back())?;
+        Some(NextPromotion {
+            revision: (*revision).clone(),
+            due: *due,
+        })
+    }
+}
+
+/// The next automatic promotion to a source, if a version is soaking for it.
+pub fn next_promotion(state: &State, source: &str) -> Option<NextPromotion> {
+    Pending::of(state, source)?.next()
+}
+
+/// The revision that is next to be promoted to a source and when, or why none is.
+pub fn explain_promotion(state: &State, source: &str) -> Option<Explanation> {
+    let pending = Pending::of(state, source)?;
     // Only git knows which of two commits is older.
-    let mut errors = record.errors.iter();
+    let mut errors = pending.record.errors.iter();
     if let Some(older) = errors.find(|it| it.code == Code::OlderNotPromoted) {
         return Some(line(HoldReason::Promotion.word(), older.message.clone()));
     }
-    let (short, name) = (next.short(), &before.name);
-    let message = match before.soaked(spec.soak.unwrap_or(Millis(0))) {
-        Some((_, due)) => format!(
-            "{short} is promoted at {due} if it stays healthy in {name}; `kelson promote` does not wait"
-        ),
-        None if before.deviates_from_branch() => {
-            format!(
-                "{short} is not promoted while {name} {}",
-                SourceRecord::deviation_reason(&before.overrides)
-            )
-        }
-        None => format!(
-            "{short} is not promoted while it is {} in {name}",
-            before.health()
-        ),
+    let before = pending.before;
+    let (short, name) = (pending.newest.short(), &before.name);
+    let mut orders = before.overrides.iter().map(|it| &it.order);
+    let is_stopped = orders.any(|it| matches!(it, Order::Pin(_) | Order::Suspend(None)));
+    let message = if let Some(NextPromotion { revision, due }) = pending.next() {
+        format!(
+            "{} is promoted at {due} if it stays healthy in {name}; `kelson promote` does not wait",
+            revision.short()
+        )
+    } else if is_stopped || before.deviates_from_branch() {
+        let reason = SourceRecord::deviation_reason(&before.overrides);
+        format!("nothing is promoted while {name} {reason}")
+    } else if let Some((by, _)) = state.rolled_back_in_chain(name, pending.newest) {
+        format!("{short} is not promoted: one of its releases was rolled back in {by}")
+    } else {
+        let health = before.health();
+        format!("{short} is not promoted while it is {health} in {name}")
     };
     Some(line(HoldReason::Promotion.word(), message))
 }

@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use kelson_model::object::ObjectKey;
 use kelson_model::view::Explanation;
 
+use crate::object::Object;
 use crate::record::Volume;
 use crate::state::State;
 
@@ -44,4 +45,16 @@ pub fn short_object_list(state: &State, objects: &BTreeSet<&ObjectKey>) -> Optio
 /// `vol_3 (data) of slot 0`.
 pub fn describe_volume(volume: &Volume) -> String {
     format!("{} ({}) of slot {}", volume.id, volume.name, volume.slot)
+}
+
+/// The step of a Service's rollout. A scheduler's status has no field for it, so that of Services
+/// starts its message with `step 2 of 3`.
+pub(super) fn rollout_step(object: &Object) -> Option<u32> {
+    let status = &object.status;
+    let is_current = object.key.kind == "Service" && status.generation == object.generation;
+    let rest = status
+        .message
+        .strip_prefix("step ")
+        .filter(|_| is_current)?;
+    rest.split_once(" of ")?.0.parse().ok()
 }

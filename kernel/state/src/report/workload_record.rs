@@ -1,24 +1,17 @@
 //! Reports a workload's revisions, failures and rollback.
 
 use kelson_model::alert::AlertSeverity;
-use kelson_model::quantity::Millis;
 use kelson_model::release::CommitRef;
 use kelson_model::time::WallTime;
 use kelson_model::view::Explanation;
-use kelson_model::workload_record::{
-    FailureCause, FailureRow, WorkloadRecordView, WorkloadRevision,
-};
+use kelson_model::workload_record::{FailureRow, WorkloadRecordView, WorkloadRevision};
 
 use super::wording::line;
 use crate::object::Object;
-use crate::state::{RestartPolicies, State};
+use crate::state::State;
 
 /// The reason of the alert for a workload whose requests fail.
 pub const HIGH_ERROR_RATE: &str = "HighErrorRate";
-/// Crashes that are further apart than this are not a loop.
-const LONGEST_LOOP: Millis = Millis(3_600_000);
-/// A loop has ended once this many times the length of the failed run has passed.
-const RECOVERY_FACTOR: u64 = 3;
 
 /// `GET /v1/object/record`.
 pub fn workload_record(state: &State, object: &Object) -> WorkloadRecordView {
@@ -62,27 +55,16 @@ pub fn explain_symptom(state: &State, object: &Object, now: WallTime) -> Option<
 
 /// Names a long-running task that keeps crashing, even if it is healthy in between.
 pub fn explain_restarts(state: &State, object: &Object, now: WallTime) -> Option<Explanation> {
-    let failures = || state.failures_of(object).iter().rev();
-    let mut repeated =
-        failures().filter(|it| it.restarts > 0 && it.cause != FailureCause::NodeLost);
-    repeated.find_map(|failure| {
-        // A restart after a reboot is counted, but is not a crash.
-        let previous = failures().find(|it| it.slot == failure.slot && it.index < failure.index);
-        if previous.is_some_and(|it| it.cause == FailureCause::NodeLost) {
-            return None;
-        }
-        let run = failure.at.0.saturating_sub(failure.started_at?.0);
-        if run > LONGEST_LOOP.0 || now.0.saturating_sub(failure.at.0) >= run * RECOVERY_FACTOR {
-            return None;
-        }
+    state.failures_of(object).iter().rev().find_map(|failure| {
         // The task of a new version starts again at 0 restarts.
         let task = state.newest_of_slot(object.workload?, failure.slot)?;
         if task.state().is_terminal() || task.total_restarts() <= failure.restarts {
             return None;
         }
-        // The retries of a Job are not a loop.
-        RestartPolicies::default().of(state, task)?;
-        let (name, count, seconds) = (task.name(), task.total_restarts(), run / 1000);
+        let end = state.crash_loop_end(object, task, failure);
+        end.filter(|end| now < *end)?;
+        let seconds = failure.run_length()? / 1000;
+        let (name, count) = (task.name(), task.total_restarts());
         let message = format!(
             "{name} has restarted {count} times, last after {seconds} s ({})",
             failure.message

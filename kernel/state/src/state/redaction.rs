@@ -62,6 +62,11 @@ impl State {
             return redacted;
         }
         redacted.held_deletion = None;
+        redacted.rolled_back.clear();
+        redacted.outlook.committed.clear();
+        if let Some(waiting) = &mut redacted.outlook.waiting {
+            (waiting.restores).retain(|it| it.namespace.is_within(namespace));
+        }
         redacted
             .kept
             .retain(|it| it.object.namespace.is_within(namespace));

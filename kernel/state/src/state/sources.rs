@@ -6,10 +6,11 @@ use std::sync::Arc;
 use kelson_model::declared;
 use kelson_model::declared::{SourceSpec, Tenancy};
 use kelson_model::history::{Change, Happening, Outcome};
-use kelson_model::id::Revision;
+use kelson_model::id::{Digest, Revision};
 use kelson_model::namespace::NAMESPACE;
 use kelson_model::object::{Namespace, ObjectKey};
 use kelson_model::reason::KeptReason;
+use kelson_model::soak::VERSIONS_SINCE;
 use kelson_model::source::SourceRecord;
 use kelson_model::workload_record::RECORDS_SINCE;
 
@@ -21,15 +22,27 @@ use crate::object::Object;
 const HISTORY_SINCE: u32 = 2;
 
 impl State {
-    /// The specification of the object that declares a source, if any.
+    /// A source's specification with the settings that it inherits, if it is declared.
     pub fn declaration(&self, source: &str) -> Option<SourceSpec> {
-        let object = self.objects.get(&declared::source_key(source)?)?;
-        SourceSpec::from_spec(&object.spec).ok()
+        let key = declared::source_key(source)?;
+        declared::effective_spec(source, |it| {
+            let inherits = self.cluster_version >= VERSIONS_SINCE;
+            let object = self.objects.get(it).filter(|_| inherits || *it == key)?;
+            Some((&object.spec, object.source.as_deref()))
+        })
     }
 
     /// A source's permissions; `None` if it is no longer declared.
     pub fn tenancy(&self, source: &str) -> Option<Tenancy> {
         Tenancy::resolve(source, |key| {
+            let object = self.objects.get(key)?;
+            Some((&object.spec, object.source.as_deref()))
+        })
+    }
+
+    /// The digest of the directory and overlay that a source deploys.
+    pub(crate) fn selection(&self, source: &str) -> Option<Digest> {
+        declared::selection_digest(source, |key| {
             let object = self.objects.get(key)?;
             Some((&object.spec, object.source.as_deref()))
         })

@@ -77,6 +77,7 @@ impl State {
     /// Writes an object, maps its workload to it, and records whether its scheduler's row changed.
     /// If its drift policy changed, its tasks' assignments are resent.
     pub(crate) fn put_object(&mut self, mut object: Object) {
+        self.track_release(&object);
         let at = self.records.index;
         self.journal.touch_object(at, &object.key);
         if let Some(workload) = object.workload

@@ -51,6 +51,7 @@ impl Reconciler {
             .errors
             .extend(self.selector.skipped_promotion.clone());
         self.report_receivers(&mut status);
+        self.look_ahead(&mut status.outlook, record, now).await?;
         size_limits::add_claims_before_pin(&mut status.kept, record, self.mirror.objects(), now);
         self.drift.report_pauses(&self.mirror, &mut status);
         let authors = CommitAuthors {

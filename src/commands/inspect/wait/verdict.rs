@@ -157,10 +157,9 @@ pub(super) fn evaluate(report: &StatusReport, condition: &WaitCondition<'_>) -> 
 /// The source's hold. That of a suspension outlasts `kelson resume` until the reconciler's next
 /// report, so the override decides.
 fn active_hold(source: &SourceStatus) -> Option<&Held> {
-    let is_suspended = source
-        .overrides
-        .iter()
-        .any(|it| it.order == Order::Suspend(None));
+    let mut orders = source.overrides.iter().map(|it| &it.order);
+    let is_suspended =
+        orders.any(|it| *it == Order::Suspend(None)) || source.suspended_with.is_some();
     source
         .held
         .as_ref()

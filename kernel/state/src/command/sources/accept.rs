@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use kelson_model::code::Code;
-use kelson_model::declared::{ApprovalMode, Tenancy, declares_source, selection_digest};
+use kelson_model::declared::{ApprovalMode, Tenancy, declares_source};
 use kelson_model::drift;
 use kelson_model::history::{Happening, Outcome};
 use kelson_model::id::Digest;
@@ -12,6 +12,7 @@ use kelson_model::overrides::Order;
 use kelson_model::reason::HoldReason;
 use kelson_model::release::CommitRef;
 use kelson_model::request::{Accept, Refusal};
+use kelson_model::soak::VERSIONS_SINCE;
 use kelson_model::source::{Pruned, Release, SourceRecord};
 use kelson_model::time::WallTime;
 
@@ -129,6 +130,9 @@ pub(crate) fn apply(
         true => Outcome::Restored,
         false => Outcome::Applied,
     };
+    let touched = staged.objects.iter().map(|it| &it.key).chain(removals());
+    let replaced =
+        Vec::from_iter(touched.map(|key| (key.clone(), state.objects.get(key).cloned())));
     let mut changes = Vec::new();
     for desired in &staged.objects {
         changes.extend(rename(state, context, &command.source, desired)?);
@@ -213,6 +217,9 @@ pub(crate) fn apply(
         ));
     }
     let accepted = Some(command.revision.clone());
+    // Writing the objects may have ended a rollback.
+    let written = state.sources.get(&command.source);
+    let source = written.map_or(source, |it| SourceRecord::clone(it));
     // A confirmation covers one hold. The same revision may be held again later.
     let (used, released): (Vec<Release>, Vec<Release>) = source
         .released
@@ -229,30 +236,47 @@ pub(crate) fn apply(
     let mut overrides = source.overrides.clone();
     overrides
         .retain(|it| !matches!(&it.order, Order::Approve(plan) if command.released.contains(plan)));
-    let selection = match state.cluster_version >= 4 && (is_new || is_confirmed) {
-        true => selection_digest(&command.source, |key| {
-            let object = state.objects.get(key)?;
-            Some((&object.spec, object.source.as_deref()))
-        }),
+    let has_confirmed = |is: fn(&HoldReason) -> bool| used.iter().any(|it| is(&it.reason));
+    let takes_selection = match state.cluster_version {
+        // At a pinned or promoted revision, a new selection is held until it is confirmed.
+        VERSIONS_SINCE.. => {
+            source.selection.is_none()
+                || source.pin(context.wall).is_none()
+                || has_confirmed(HoldReason::is_destructive)
+        }
+        version => version >= 4 && (is_new || is_confirmed),
+    };
+    let selection = match takes_selection {
+        true => state.selection(&command.source),
         false => source.selection.clone(),
+    };
+    let mut baselines = source.baselines.clone();
+    let follows_branch = is_new && source.pinned(context.wall).is_none();
+    (baselines.history).take_if(|_| follows_branch || has_confirmed(HoldReason::is_history));
+    (baselines.changes).take_if(|_| has_confirmed(HoldReason::is_destructive));
+    let source = SourceRecord {
+        name: command.source.clone(),
+        ..source
     };
     let unfinished = command.unfinished.as_ref();
     let unfinished = unfinished.filter(|_| state.cluster_version >= 5);
     state.put_source(SourceRecord {
         unfinished: unfinished.or(source.unfinished.as_ref()).cloned(),
         selection,
+        baselines,
+        soak: state.stored_soak(&source),
         overrides,
         fate: source.fate.filter(|_| is_same),
         consent: command.consent.clone(),
         released,
         held_deletion: source.held_deletion.clone().filter(|_| !is_confirmed),
         pruned,
-        name: command.source.clone(),
         applied: accepted,
         held: None,
         holds: Vec::new(),
         ..source
     });
+    state.track_accepted(context, (&command.source, &command.revision), replaced);
     Ok(context.done(None))
 }
 
@@ -325,7 +349,9 @@ fn check_overrides(
             }
             Order::Pin(_) | Order::Promote(_) | Order::Approve(_) => false,
         });
-    if let Some(suspending) = suspending {
+    let parent = || state.parent_source(&command.source);
+    let inherited = || record.inherited_suspension(parent()?, context.wall);
+    if let Some(suspending) = suspending.or_else(inherited) {
         return Err(stale(suspending.to_string()));
     }
     let is_applied = record.applied.as_ref() == Some(&command.revision);

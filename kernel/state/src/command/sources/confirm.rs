@@ -49,6 +49,10 @@ pub(crate) fn apply(
         .released
         .retain(|known| known.reason != release.reason);
     let plan = (release.reason == HoldReason::Approval).then(|| release.digest.clone());
+    if release.reason.is_history() && record.observed == record.applied {
+        // There is nothing to accept.
+        record.baselines.history = None;
+    }
     record.released.push(release);
     let surplus = record.released.len().saturating_sub(MAX_RELEASED);
     record.released.drain(..surplus);

@@ -3,6 +3,7 @@
 pub(super) mod accept;
 pub(super) mod confirm;
 pub(super) mod declare_source;
+mod override_checks;
 pub(super) mod record_alerts;
 pub(super) mod record_drift;
 pub(super) mod record_notified;

@@ -1,4 +1,4 @@
-//! Records the health of a source's applied revision.
+//! Records the health of a source's applied revision, which starts or pauses its soak.
 
 use kelson_model::history::Outcome;
 use kelson_model::object::Health;
@@ -15,12 +15,22 @@ pub(crate) fn apply(state: &mut State, context: &Context, command: &RecordFate) 
         revision,
         health,
         message,
+        object,
     } = command;
-    let record = state.sources.get(source).filter(|record| {
-        record.applied.as_ref() == Some(revision)
-            && record.fate.is_none_or(|fate| fate.health != *health)
-    });
-    let Some(record) = record else {
+    let record = state.sources.get(source);
+    if record.is_none_or(|it| it.applied.as_ref() != Some(revision)) {
+        return context.done(None);
+    }
+    if *health == Health::Healthy {
+        state.continue_soak(context, source, revision);
+    } else {
+        state.update_soak(source, |soak| {
+            soak.pause(context.soak_clock());
+            object.iter().for_each(|it| soak.end_failed(it, true));
+        });
+    }
+    let record = state.sources.get(source);
+    let Some(record) = record.filter(|it| it.fate.is_none_or(|fate| fate.health != *health)) else {
         return context.done(None);
     };
     let mut record = SourceRecord::clone(record);

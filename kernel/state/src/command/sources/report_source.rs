@@ -5,9 +5,10 @@ use kelson_model::declared;
 use kelson_model::history::{Change, Happening, Operation, Outcome};
 use kelson_model::object::{Health, Sync};
 use kelson_model::overrides::Order;
-use kelson_model::reason::HoldReason;
+use kelson_model::reason::{HoldReason, KeptReason};
 use kelson_model::request::{Refusal, SourceReport};
-use kelson_model::source::{Fault, Held, HeldDeletion, SourceRecord};
+use kelson_model::soak::VERSIONS_SINCE;
+use kelson_model::source::{Fault, Held, HeldDeletion, Kept, SourceRecord};
 
 use super::set_override::expire_overrides;
 use crate::context::Context;
@@ -83,6 +84,14 @@ pub(crate) fn apply(
     if state.cluster_version >= 4 {
         after.held_deletion = held_deletion(&after);
     }
+    if state.cluster_version >= VERSIONS_SINCE {
+        after.outlook = command.outlook.clone();
+        update_baselines(&mut after);
+        let selection = &command.outlook.selection;
+        if selection.is_some() && *selection == state.selection(source) {
+            after.selection.clone_from(selection);
+        }
+    }
     if after == before {
         return Ok(context.done(None));
     }
@@ -139,6 +148,7 @@ pub(crate) fn apply(
         let row = context.history_row(source, observed, Outcome::Applied, &message);
         state.push_history(Happening { changes, ..row });
         // The recorded health does not cover the transferred objects.
+        after.soak = state.stored_soak(&after);
         after.fate = None;
     }
     state.put_source(after);
@@ -154,24 +164,41 @@ fn held_deletion(record: &SourceRecord) -> Option<HeldDeletion> {
         return Some(HeldDeletion { hold, applied });
     }
     let known = record.held_deletion.as_ref()?;
-    let is_pinned = record
-        .overrides
-        .iter()
-        .any(|it| matches!(it.order, Order::Pin(_)));
-    let is_postponed = record.sync == Sync::Unknown
-        || record.errors.iter().any(Fault::is_blocking)
-        || record
-            .holds
-            .iter()
-            .any(|it| it.reason != HoldReason::PruneConfirm)
-        || record.kept.len() == SourceRecord::MAX_KEPT
-        || record
-            .kept
-            .iter()
-            .any(|it| hold.objects.contains(&it.object));
+    let is_postponed = postpones_decision(record, |it| hold.objects.contains(&it.object));
     // A repository that lags shows the old revision again, which reverts nothing.
     let has_advanced = record.observed == record.applied && record.applied != known.applied;
-    (!has_advanced || is_pinned || is_postponed).then(|| known.clone())
+    (!has_advanced || is_postponed).then(|| known.clone())
+}
+
+/// Whether a report may omit a destructive change that is still in git. `is_concerned` selects the
+/// skipped objects that it may affect.
+fn postpones_decision(record: &SourceRecord, is_concerned: impl Fn(&Kept) -> bool) -> bool {
+    let (mut overrides, mut holds) = (record.overrides.iter(), record.holds.iter());
+    overrides.any(|it| matches!(it.order, Order::Pin(_)))
+        || record.sync == Sync::Unknown
+        || record.errors.iter().any(Fault::is_blocking)
+        || holds.any(|it| it.reason != HoldReason::PruneConfirm)
+        || record.kept.len() == SourceRecord::MAX_KEPT
+        || record.kept.iter().any(is_concerned)
+}
+
+/// Remembers the applied revision when a hold begins, and forgets it once a revision without the
+/// destructive change is applied in full.
+fn update_baselines(record: &mut SourceRecord) {
+    let is_held = |is: fn(&HoldReason) -> bool| record.holds.iter().any(|it| is(&it.reason));
+    let (history, changes) = (
+        is_held(HoldReason::is_history),
+        is_held(HoldReason::is_destructive),
+    );
+    if history {
+        record.baselines.history = record.history_baseline().cloned();
+    }
+    let is_skipped = |it: &Kept| it.reason == KeptReason::Suspended || it.reason.is_waiting();
+    if changes {
+        record.baselines.changes = record.changes_baseline().cloned();
+    } else if record.observed == record.applied && !postpones_decision(record, is_skipped) {
+        record.baselines.changes = None;
+    }
 }
 
 /// The objects that a source no longer claims because it now owns them. They are changes of its

@@ -3,14 +3,18 @@
 use kelson_model::code::Code;
 use kelson_model::history::{Happening, Outcome};
 use kelson_model::id::Revision;
-use kelson_model::overrides::{Order, Override, SetOverride};
+use kelson_model::overrides::{Automatic, Order, Override, SetOverride};
 use kelson_model::principal::Principal;
 use kelson_model::request::Refusal;
+use kelson_model::soak::VERSIONS_SINCE;
 use kelson_model::source::SourceRecord;
 
+use super::override_checks::{
+    check_pin, check_promoted, check_resumed, check_seen, check_unpin, protected_changes,
+};
 use crate::context::Context;
 use crate::reply::{Reply, refusal};
-use crate::state::State;
+use crate::state::{State, binding_denial};
 
 pub(crate) fn apply(
     state: &mut State,
@@ -29,15 +33,34 @@ pub(crate) fn apply(
         .position(|it| order.replaces(&it.order));
     let before = before.map(|place| record.overrides.remove(place));
     let by_team = command.by_team && state.cluster_version >= 4;
-    if let Some(binding) = before.as_ref().filter(|it| by_team && it.binds_team()) {
-        let message = format!("permission denied: {source} is {binding}");
-        let hint = "ask a cluster-wide operator: a namespace role cannot change their override";
-        return Err(refusal(Code::Denied, message, hint));
+    let is_checked = state.cluster_version >= VERSIONS_SINCE;
+    let binds = |it: &&Override| {
+        it.binds_team() && (is_checked || !matches!(it.order, Order::Suspend(Some(_))))
+    };
+    if let Some(binding) = before.as_ref().filter(|it| by_team && binds(it)) {
+        return Err(binding_denial(source, binding));
     }
+    let mut protected = Vec::new();
     let (outcome, order, message) = match (command.lifts, before) {
         (true, Some(before)) => {
+            if is_checked {
+                check_seen(command, &before)?;
+            }
+            match order {
+                _ if command.anyway || !is_checked => {}
+                Order::Pin(_) => check_unpin(&record, context.wall)?,
+                Order::Suspend(_) => protected = protected_changes(state, context.wall),
+                Order::Promote(_) | Order::Approve(_) => {}
+            }
             let message = before.order.lifted_message();
             (Outcome::Lifted, before.order, message)
+        }
+        (false, Some(before)) if command.automatic == Some(Automatic::Revision) => {
+            check(state, context, command, &record)?;
+            let order = order.clone();
+            record.overrides.push(Override { order, ..before });
+            state.put_source(record);
+            return Ok(context.done(None));
         }
         (true, None) => {
             let message = format!("{source} has no such override");
@@ -60,6 +83,10 @@ pub(crate) fn apply(
     };
     record_change(state, context, source, outcome, &order, &message);
     state.put_source(record);
+    check_resumed(state, protected, context.wall)?;
+    if !command.lifts && matches!(order, Order::Pin(_) | Order::Suspend(None)) {
+        state.update_soak(source, |soak| soak.pause(context.soak_clock()));
+    }
     Ok(context.done(None))
 }
 
@@ -124,6 +151,13 @@ fn check(
         let message = format!("{source} has reached its limit of overrides");
         return Err(refused(message, "remove some, or suspend the whole source"));
     }
+    if command.by_team {
+        state.check_team_override(source, None, context.wall)?;
+    }
+    if command.automatic.is_some() && !matches!(command.order, Order::Promote(_)) {
+        let message = "only a promotion can be automatic".to_owned();
+        return Err(refused(message, "remove `automatic` from the request"));
+    }
     match &command.order {
         Order::Suspend(Some(key)) => {
             let owner = state.objects.get(key).and_then(|it| it.source.as_ref());
@@ -134,6 +168,7 @@ fn check(
             Err(refusal(Code::NoSuchObject, message, "see `kelson status`"))
         }
         Order::Promote(revision) => check_promotion(state, context, command, revision),
+        Order::Pin(revision) if !command.anyway => check_pin(state, source, revision),
         Order::Suspend(None) | Order::Pin(_) | Order::Approve(_) => Ok(()),
     }
 }
@@ -155,18 +190,39 @@ fn check_promotion(
     };
     let record = state.sources.get(&before);
     let short = revision.short();
-    let Some(record) = record.filter(|it| it.applied.as_ref() == Some(revision)) else {
-        let message = format!("{before} has not applied {short}");
-        return Err(refusal(Code::StalePlan, message, "refresh and retry"));
+    let is_automatic = command.automatic.is_some();
+    // A user promotes what the preceding environment runs now.
+    let record = record.filter(|it| is_automatic || it.applied.as_ref() == Some(revision));
+    let Some(record) = record else {
+        let message = format!("{before} is not at {short}");
+        return Err(refusal(
+            Code::StalePlan,
+            message,
+            "review its revision, and retry",
+        ));
     };
+    if !is_automatic && !command.anyway {
+        check_promoted(state, source, revision)?;
+    }
     let Some(soak) = command.soak else {
         return Ok(());
     };
-    let healthy = record.soaked(soak);
-    if healthy.is_some_and(|(_, due)| due <= context.wall) {
+    let versions = record.soak();
+    let due = versions.due(soak).find(|(it, _)| *it == revision);
+    let is_healthy = is_automatic || record.healthy().is_some();
+    // A rolled-back release never soaks, so health alone must do for one that a user asks for.
+    let is_due = match due {
+        Some((_, due)) => due <= context.wall,
+        None => command.anyway && !is_automatic && soak.0 == 0,
+    };
+    if is_healthy && is_due {
         return Ok(());
     }
-    let message = match healthy {
+    let is_crashing = versions.clock.is_some_and(|it| it.wall > context.wall);
+    let message = match due.filter(|_| is_healthy) {
+        Some(_) if is_crashing && soak.0 == 0 => {
+            format!("tasks of {short} keep crashing in {before}")
+        }
         Some(_) => format!("{short} has not been healthy in {before} for {soak}"),
         None if record.deviates_from_branch() => {
             format!(

@@ -233,6 +233,7 @@ fn a_change_that_rules_have_allowed_which_are_not_in_force_any_more_is_not_made(
         asked: Some(RequestOrigin {
             rules_revision: rules,
             from: None,
+            by_team: false,
         }),
         ..world.entry(Principal::new("alice", "cli"), command)
     };

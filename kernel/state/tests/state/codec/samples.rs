@@ -58,6 +58,7 @@ pub(crate) fn entry(command: Command) -> Entry {
         asked: Some(RequestOrigin {
             rules_revision: 5,
             from: Some([10, 0, 0, 1].into()),
+            by_team: false,
         }),
         command,
     }
@@ -317,6 +318,7 @@ pub(crate) fn commands() -> Vec<Command> {
             waiting_more: 4,
             observed_by: Some("Alice".to_owned()),
             applied_by: Some("Bob".to_owned()),
+            outlook: Default::default(),
         }),
         Command::RecordDrift(DriftReportUpdate {
             source: "dev".to_owned(),
@@ -631,6 +633,7 @@ pub(crate) fn state() -> State {
     let seen = RequestOrigin {
         rules_revision: world.state.rules,
         from: Some([10, 0, 0, 1].into()),
+        by_team: false,
     };
     let weigh = Entry {
         at: world.now,

@@ -89,12 +89,16 @@ pub(super) fn commands() -> Vec<Command> {
             lasts: Some(Millis(60_000)),
             soak: Some(Millis(1)),
             by_team: false,
+            seen: None,
+            anyway: false,
+            automatic: None,
         }),
         Command::RecordFate(RecordFate {
             source: source.clone(),
             revision: revision(4),
             health: Health::Healthy,
             message: "all do well".to_owned(),
+            object: None,
         }),
         Command::DeclareSource(Box::new(DeclareSource {
             object: desired(&object, serde_json::json!({})),

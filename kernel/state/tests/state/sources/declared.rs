@@ -319,6 +319,7 @@ fn a_revision_is_promoted_only_while_it_has_been_healthy_for_long_enough() {
             revision: revision.clone(),
             health,
             message: String::new(),
+            object: None,
         })
     };
     let soak = Some(Millis(1000));

@@ -34,3 +34,174 @@ fn a_team_lifts_or_replaces_only_the_pins_and_suspensions_of_a_team() {
         world.done(operator(true));
     }
 }
+
+#[test]
+fn a_team_changes_nothing_that_an_operator_has_pinned_or_suspended() {
+    let key = web("").key;
+    for (source, it) in [
+        (PROD, None),
+        (PROD, Some(Order::Suspend(None))),
+        (PROD, Some(Order::Suspend(Some(key.clone())))),
+        (SHOP, Some(Order::Suspend(None))),
+    ] {
+        let mut world = with_environment(json!({"git": {"url": "u"}}), json!({}));
+        accept(&mut world, PROD, vec![web("v1")]);
+        accept(&mut world, PROD, vec![web("v2")]);
+        let agent = world.agent(4, 1024);
+        let task = world.launch(&key, 0, agent);
+        let it = it.unwrap_or(Order::Pin(world.applied(PROD).unwrap()));
+        set(&mut world, source, it.clone());
+        let object = key.clone();
+        let changes = [
+            Command::UndoRollout(UndoRollout {
+                object: key.clone(),
+                generation: 2,
+                to: 1,
+                reason: String::new(),
+                release: 0,
+                anyway: true,
+            }),
+            scale(3),
+            Command::RestartWorkload(RestartWorkload { object }),
+            Command::StopTask(StopTask { task }),
+            Command::CallFramework(CallFramework {
+                framework: "service".to_owned(),
+                namespace: ns("shop"),
+                verb: "promote".to_owned(),
+                arguments: json!({"name": "Service/web"}).to_string(),
+            }),
+            Command::SetOverride(order(PROD, Order::Suspend(Some(key.clone())))),
+        ];
+        for command in changes.iter().cloned().chain([lift(&world, source, true)]) {
+            let name = command.name();
+            assert_eq!(
+                by_team(&mut world, command),
+                Some(Code::Denied),
+                "{name}: {it}"
+            );
+        }
+        world.done(lift(&world, source, false));
+        for command in changes {
+            let name = command.name();
+            assert_eq!(by_team(&mut world, command), None, "{name}");
+        }
+    }
+}
+
+#[test]
+fn only_the_override_that_the_user_saw_is_lifted() {
+    let mut world = with_shop(json!({}));
+    accept(&mut world, SHOP, vec![web("v1")]);
+    let pin = |number| Order::Pin(revision(number));
+    for (seen, newer) in [
+        (pin(1), pin(2)),
+        (pin(1), pin(1)),
+        (Order::Suspend(None), Order::Suspend(None)),
+    ] {
+        set(&mut world, SHOP, seen);
+        let stale = lift(&world, SHOP, true);
+        set(&mut world, SHOP, newer);
+        assert_eq!(world.refused(stale).code, Code::StalePlan);
+        world.done(lift(&world, SHOP, false));
+    }
+}
+
+#[test]
+fn an_unpin_waits_for_a_revision_without_the_rolled_back_release() {
+    let (mut world, _, bad) = rolled_back();
+    let waiting = |restores| Outlook {
+        waiting: Some(Box::new(WaitingRevision {
+            revision: bad.clone(),
+            by: None,
+            restores,
+        })),
+        ..Outlook::default()
+    };
+    world.state = through_snapshot(&world.state);
+    let unread = world.refused(lift(&world, SHOP, false));
+    assert_eq!(unread.code, Code::WouldUndo);
+    foresee(&mut world, SHOP, waiting(vec![web("").key]));
+    let refusal = world.refused(lift(&world, SHOP, false));
+    assert!(refusal.message.ends_with("Service shop/web"), "{refusal}");
+    foresee(&mut world, SHOP, waiting(Vec::new()));
+    world.done(lift(&world, SHOP, false));
+
+    let (mut world, ..) = rolled_back();
+    world.done(lift(&world, SHOP, true));
+}
+
+#[test]
+fn a_rolled_back_release_is_pinned_only_on_request_and_is_then_forgotten() {
+    let (mut world, good, bad) = rolled_back();
+    let pin = order(SHOP, Order::Pin(bad.clone()));
+    let refusal = world.refused(Command::SetOverride(pin.clone()));
+    assert_eq!(refusal.code, Code::WouldUndo);
+    let anyway = true;
+    world.done(Command::SetOverride(SetOverride { anyway, ..pin }));
+    world.accept_at(SHOP, &bad, vec![web("v2")]);
+    assert_eq!(world.source(SHOP).rolled_back, []);
+    set(&mut world, SHOP, Order::Pin(good));
+}
+
+#[test]
+fn a_resume_waits_until_git_has_the_latest_manual_change() {
+    let key = web("").key;
+    for (source, object) in [(PROD, Some(key.clone())), (PROD, None), (SHOP, None)] {
+        let mut world = with_environment(json!({"git": {"url": "u"}}), json!({}));
+        accept(&mut world, PROD, vec![web("v1")]);
+        set(&mut world, source, Order::Suspend(object));
+        for instances in [4, 8] {
+            world.done(scale(instances));
+            let refusal = world.refused(lift(&world, source, false));
+            assert_eq!(refusal.code, Code::WouldUndo);
+            let committed = vec![(key.clone(), world.object(&key).generation)];
+            foresee(
+                &mut world,
+                PROD,
+                Outlook {
+                    committed,
+                    ..Outlook::default()
+                },
+            );
+        }
+        world.done(lift(&world, source, false));
+    }
+}
+
+#[test]
+fn an_environment_obeys_the_suspension_of_its_source_but_can_be_rolled_back() {
+    let mut world = with_environment(json!({"git": {"url": "u"}}), json!({}));
+    accept(&mut world, PROD, vec![web("v1")]);
+    let good = world.applied(PROD).unwrap();
+    accept(&mut world, PROD, vec![web("v2")]);
+    set(&mut world, SHOP, Order::Suspend(None));
+    let next = world.stage(PROD, vec![web("v3")], Vec::new());
+    assert!(world.refused(next).message.starts_with("suspended"));
+    set(&mut world, PROD, Order::Pin(good.clone()));
+    world.accept_at(PROD, &good, vec![web("v1")]);
+}
+
+#[test]
+fn an_environment_has_the_gates_of_its_source_unless_it_sets_its_own() {
+    let windows = json!([{"deny": "0 0 * * 5", "duration": "24h"}]);
+    let gated =
+        json!({"git": {"url": "u"}, "approve": "manual", "apply": "atomic", "windows": windows});
+    let mut world = with_environment(gated.clone(), json!({}));
+    let [source, inherited] = [SHOP, PROD].map(|it| world.state.declaration(it).unwrap());
+    assert_eq!(
+        (inherited.approve, inherited.apply, inherited.windows),
+        (ApprovalMode::Manual, source.apply, source.windows)
+    );
+    let unapproved = world.stage(PROD, vec![web("v1")], Vec::new());
+    assert!(
+        world
+            .refused(unapproved)
+            .message
+            .contains("not been approved")
+    );
+
+    let mut world = with_environment(gated, json!({"approve": "auto", "windows": []}));
+    let own = world.state.declaration(PROD).unwrap();
+    assert_eq!((own.windows.len(), own.apply), (0, source.apply));
+    accept(&mut world, PROD, vec![web("v1")]);
+}

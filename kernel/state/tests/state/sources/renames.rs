@@ -86,6 +86,9 @@ fn nothing_is_renamed_that_is_elsewhere_is_suspended_or_would_get_the_volumes_of
         lasts: None,
         soak: None,
         by_team: false,
+        seen: None,
+        anyway: false,
+        automatic: None,
     }));
     let www = moved(&service("www"), "web", spec("a", 1));
     let suspended = world.stage(SOURCE, vec![www], Vec::new());

@@ -92,6 +92,7 @@ fn a_hold_is_not_of_a_revision_that_is_applied_and_has_turned_out() {
         revision: applied.clone().unwrap(),
         health: Health::Healthy,
         message: String::new(),
+        object: None,
     }));
     hold(&mut world, HoldReason::Suspended, &applied);
     hold(&mut world, HoldReason::Suspended, &newer);

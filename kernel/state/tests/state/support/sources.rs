@@ -41,5 +41,8 @@ pub(crate) fn order(source: &str, order: Order) -> SetOverride {
         lasts: None,
         soak: None,
         by_team: false,
+        seen: None,
+        anyway: false,
+        automatic: None,
     }
 }

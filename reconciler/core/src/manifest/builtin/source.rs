@@ -98,7 +98,16 @@ pub(crate) fn environment_schema() -> Value {
         },
     });
     let description = "A source that deploys one overlay of a repository.";
-    schema("Environment", description, "overlay", own)
+    let mut schema = schema("Environment", description, "overlay", own);
+    for field in ["apply", "approve", "windows"] {
+        if let Some(Value::Object(it)) = schema.pointer_mut(&format!("/properties/{field}")) {
+            it.remove("default");
+            if let Some(Value::String(text)) = it.get_mut("description") {
+                text.push_str(" Default: as the source that provides the repository.");
+            }
+        }
+    }
+    schema
 }
 
 fn name(description: &str) -> Value {

@@ -290,13 +290,15 @@ generators! { it;
         lasts: it.is(3).then_some(Millis(60_000)),
         soak: None,
         by_team: it.is(5),
-    };
+seen: None, anyway: false, automatic: None,
+};
     RecordFate 2 => RecordFate {
         source: SOURCE.to_owned(),
         revision: it.accept().previous.unwrap_or_else(|| revision(0)),
         health: it.one_of([Health::Healthy, Health::Degraded]),
         message: String::new(),
-    };
+object: None,
+};
     DeclareSource 1 => Box::new(DeclareSource {
         object: desired(
             &ObjectKey::new("Source", it.namespace(), "shop"),
