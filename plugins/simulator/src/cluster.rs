@@ -165,8 +165,13 @@ impl Cluster {
 
     /// Applies one command, as the kernel itself.
     pub fn apply(&mut self, command: Command) -> Reply {
+        self.apply_as(Principal::kernel(), command)
+    }
+
+    /// Applies one command, as a user or a component.
+    pub fn apply_as(&mut self, principal: Principal, command: Command) -> Reply {
         let entry = Entry {
-            principal: Principal::kernel(),
+            principal,
             at: self.now,
             wall: self.state.wall_at(self.now),
             term: 1,

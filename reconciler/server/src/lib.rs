@@ -11,6 +11,8 @@ mod image_port;
 mod leader_loops;
 mod package_port;
 mod policies;
+#[cfg(test)]
+mod release_model;
 mod validator;
 
 pub use catalog::built_in_catalog;
