@@ -28,7 +28,7 @@ test("the merged logs of four replicas leave kelson ui responsive in three tabs 
     await expect.poll(names).toEqual(["app.0", "app.1", "app.2", "app.3"]);
     if (tab < 2) continue;
     await page.getByRole("tab", { name: "History" }).click();
-    await expect(page.getByRole("table", { name: "Versions" })).toContainText("Current");
+    await expect(page.getByRole("table", { name: "Releases" })).toContainText("Current");
   }
 });
 
@@ -37,16 +37,23 @@ test("the timeline names a commit, and one workload is rolled back @slow", async
   project,
 }) => {
   await project.deploy({ "app.yaml": project.service("v1") }, "Add the app");
-  await project.deploy({ "app.yaml": project.service("v2") }, "Release <b>v2</b>");
+  await project.kelson("suspend", "--source", project.source, "--reason", "one push");
+  await project.repository.commit({ "app.yaml": project.service("v2") }, "Release <b>v2</b>");
+  const tip = await project.push({ "README.md": "typo" }, "Fix a typo");
+  await project.kelson("resume", "--source", project.source);
+  await project.healthy(tip);
+  await page.goto(`/ui/history?source=${project.source}&to=${tip}`);
+  await expect(page.getByText("1 object changed")).toBeVisible();
   await page.goto(`/ui/workloads/Service/app?ns=${project.name}&tab=timeline`);
   await expect(page.getByRole("table", { name: "Timeline" })).toContainText("Release <b>v2</b>");
   await expect(page.getByRole("figure", { name: "Memory over time" })).toBeVisible();
   await checkAccessibility(page);
   await act(page, "Roll back", '"v1"', { Reason: "v2 is slow" });
   await page.getByRole("tab", { name: "History" }).click();
-  await expect(page.getByRole("table", { name: "Versions" })).toContainText(
-    "Rollback to generation 1",
-  );
+  await expect(page.getByRole("row", { name: /Rolled back/ })).toContainText("Release <b>v2</b>");
+  await page.goto(`/ui/workloads/Service/app?ns=${project.name}`);
+  await expect(page.getByRole("region", { name: "Origin" })).toContainText("Add the app");
+  await expect(page.getByText("This object differs from git")).toBeHidden();
 });
 
 test("a namespace shows the workloads and Routes of its children @slow", async ({

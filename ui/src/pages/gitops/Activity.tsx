@@ -16,15 +16,21 @@ import { OutcomeBadge } from "./OutcomeBadge";
 
 const NAMED = 4;
 
-function Details({ row: { message, changes, more } }: { row: Schemas["Happening"] }) {
+function Details({ row }: { row: Schemas["Happening"] }) {
+  const { message, changes, more, source, revision } = row;
   const unnamed = changes.length + more - NAMED;
   return (
     <div className="row">
       <span>
         <Message text={message} />
       </span>
-      {changes.slice(0, NAMED).map(({ object }) => (
-        <ObjectLink key={objectId(object)} object={object} />
+      {changes.slice(0, NAMED).map(({ object, commit }) => (
+        <span key={objectId(object)}>
+          <ObjectLink object={object} />{" "}
+          {commit && commit.revision !== revision && (
+            <RevisionLink source={source} revision={commit.revision} />
+          )}
+        </span>
       ))}
       {unnamed > 0 && <span className="muted">and {count(unnamed)} more</span>}
     </div>

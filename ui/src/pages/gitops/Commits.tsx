@@ -32,6 +32,8 @@ export function Commits({ status }: { status: Schemas["SourceStatus"] }) {
     history
       .filter((row) => row.revision === commit.revision && RESULTS.includes(row.outcome))
       .map((row) => row.outcome);
+  // These were applied as part of a later revision.
+  const deployed = new Set(history.flatMap((row) => row.changes.map((it) => it.commit?.revision)));
   const columns: Column<Schemas["Commit"]>[] = [
     {
       header: "Commit",
@@ -44,7 +46,7 @@ export function Commits({ status }: { status: Schemas["SourceStatus"] }) {
     {
       header: "Result",
       cell(commit) {
-        const [outcome] = outcomes(commit);
+        const [outcome = deployed.has(commit.revision) ? "applied" : undefined] = outcomes(commit);
         return outcome ? <OutcomeBadge outcome={outcome} /> : <span className="muted">–</span>;
       },
     },

@@ -13,7 +13,7 @@ import { SourcePicker } from "./SourcePicker";
 const RevisionDiff = deferred(async () => (await import("./RevisionDiff")).RevisionDiff);
 
 const INPUTS = [
-  { name: "from", label: "From", placeholder: "Parent commit" },
+  { name: "from", label: "From", placeholder: "Previous revision" },
   { name: "to", label: "To", placeholder: "Branch or commit", required: true },
 ];
 

@@ -24,7 +24,10 @@ interface Entry {
 const SHOWN = 4;
 const OUTCOMES = ["applied", "held", "refused"];
 
-/** The newest revisions of `sources`, with one entry for the sources that share an outcome. */
+/**
+ * The newest commits of `sources`, with one entry for the sources that share an outcome. A revision
+ * that changed objects is represented by the commits that did so.
+ */
 async function fromHistory(sources: Source[], signal: AbortSignal): Promise<Entry[]> {
   const { items } = await unwrap(
     api.GET("/v1/history", { params: { query: { limit: 200 } }, signal }),
@@ -32,13 +35,18 @@ async function fromHistory(sources: Source[], signal: AbortSignal): Promise<Entr
   const names = new Set(sources.map(({ name }) => name));
   const seen = new Set<string>();
   const entries = new Map<string, Entry>();
-  for (const { source, revision, outcome, at } of items) {
-    if (!revision || !OUTCOMES.includes(outcome) || !names.has(source)) continue;
-    if (seen.has(source + revision)) continue;
-    seen.add(source + revision);
-    const entry = entries.get(revision + outcome);
-    if (entry) entry.sources.push(source);
-    else entries.set(revision + outcome, { sources: [source], revision, outcome, at });
+  for (const { source, revision: tip, outcome, at, changes } of items) {
+    if (!tip || !OUTCOMES.includes(outcome) || !names.has(source)) continue;
+    const commits = changes.flatMap(({ commit }) => (commit ? [commit.revision] : []));
+    const revisions = commits.length > 0 ? commits : [tip];
+    for (const revision of revisions) {
+      if (seen.has(source + revision)) continue;
+      seen.add(source + revision);
+      const entry = entries.get(revision + outcome);
+      if (entry) entry.sources.push(source);
+      else entries.set(revision + outcome, { sources: [source], revision, outcome, at });
+    }
+    seen.add(source + tip);
   }
   return [...entries.values()].slice(0, SHOWN);
 }

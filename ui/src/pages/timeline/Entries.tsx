@@ -30,7 +30,7 @@ function Details({ entry: { category, object, message, commit, changes, by } }: 
       </p>
       {commit && (
         <p className={category === "commit" ? undefined : "muted"}>
-          {category !== "commit" && "Version: "}
+          {category !== "commit" && "Release: "}
           <RevisionLink source={commit.source} revision={commit.revision} /> {commit.subject}
         </p>
       )}

@@ -1,14 +1,25 @@
 import type { Schemas } from "@/api/client";
-import { useCommit } from "@/api/useCommit";
+import { useApi } from "@/api/useApi";
 import { Card } from "@/components/Card";
 import { Facts } from "@/components/Facts";
-import { RevisionLink, SourceLink } from "@/components/links";
+import { SourceLink } from "@/components/links";
 import { Time } from "@/components/Time";
+import { Revision } from "@/pages/gitops/Revision";
+import { ReleaseCommits } from "./ReleaseCommits";
 
-/** The commit that an object comes from, and its latest change, which may be a manual one. */
+/** The commits behind what an object runs, and its latest change, which may be a manual one. */
 export function Provenance({ view }: { view: Schemas["ObjectView"] }) {
-  const { source, revision, origin, isOrphan } = view.status;
-  const commit = useCommit(source, revision);
+  const { kind, namespace, name, source, revision, origin, isOrphan } = view.status;
+  const record = useApi("/v1/object/record", { kind, namespace, name }).data;
+  const release = record?.releases?.find(({ state }) => state === "current");
+  const commits =
+    source &&
+    record &&
+    (release?.revision ? (
+      <ReleaseCommits source={source} release={release} />
+    ) : (
+      revision && <Revision source={source} revision={revision} />
+    ));
   const owner = source && (isOrphan ? `${source} (removed)` : <SourceLink name={source} />);
   return (
     <Card title="Origin">
@@ -23,23 +34,8 @@ export function Provenance({ view }: { view: Schemas["ObjectView"] }) {
               </span>
             ),
           ],
-          [
-            "Commit",
-            revision && (
-              <>
-                <RevisionLink revision={revision} source={source} />
-                <div>{commit?.subject}</div>
-              </>
-            ),
-          ],
-          [
-            "Author",
-            commit && (
-              <>
-                {commit.author}, <Time at={commit.at} />
-              </>
-            ),
-          ],
+          ["Commits", commits],
+          ["Deployed", release?.at && <Time at={release.at} />],
           [
             "Last change",
             <>

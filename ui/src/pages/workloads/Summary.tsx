@@ -75,13 +75,13 @@ export function Summary({ object, view, hasTasks }: Props) {
         {status.rollback && (
           <Notice
             tone="warn"
-            title={`Rolled back to generation ${status.rollback.restores} by ${status.rollback.by.actor}`}
+            title={`Rolled back to release ${status.rollback.restores} ${status.rollback.by.via === "kernel" ? "automatically" : `by ${status.rollback.by.actor}`}`}
           >
             <p>{status.rollback.reason}</p>
-            <p>The next commit that changes this workload ends the rollback.</p>
+            <p>It lasts until git has a new release. Other changes apply to this one.</p>
           </Notice>
         )}
-        <SyncNotices status={status} />
+        <SyncNotices status={status} isRolledBack={Boolean(quarantine ?? status.rollback)} />
         <Why object={object} />
         {object.kind === "Service" && <RolloutSteps view={view} />}
         {route && <RouteRules route={route} />}
@@ -111,6 +111,7 @@ export function Summary({ object, view, hasTasks }: Props) {
               ["Command", typeof run?.command === "string" && <code>{run.command}</code>],
               ["Hosts", route?.hosts?.join(", ")],
               ["Ingress nodes", route && (route.ingressPool ?? "All")],
+              ["Release", hasTasks && status.release?.number],
               ["Generation", status.generation],
               [
                 "Last healthy",

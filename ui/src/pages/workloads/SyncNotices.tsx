@@ -9,6 +9,12 @@ import { scoped } from "@/shell/useNamespace";
 
 type Status = Schemas["ObjectStatus"];
 
+interface Props {
+  status: Status;
+  /** A rollback has its own notice, and is not drift. */
+  isRolledBack: boolean;
+}
+
 /** How an override keeps commits from an object, if it does. */
 function describe(order: Schemas["Order"], status: Status): string | undefined {
   if ("pin" in order) return `Its source is pinned to ${order.pin.slice(0, 7)}`;
@@ -18,7 +24,7 @@ function describe(order: Schemas["Order"], status: Status): string | undefined {
 }
 
 /** Says that an object differs from git, or that new commits will not reach it. */
-export function SyncNotices({ status }: { status: Status }) {
+export function SyncNotices({ status, isRolledBack }: Props) {
   const { namespace, source } = status;
   const sources = useApi("/v1/sources", { namespace }).data?.items;
   const overrides = sources?.find((it) => it.status.name === source)?.status.overrides ?? [];
@@ -39,7 +45,7 @@ export function SyncNotices({ status }: { status: Status }) {
           )
         );
       })}
-      {status.sync === "OutOfSync" && (
+      {status.sync === "OutOfSync" && !isRolledBack && (
         <Notice tone="warn" title="This object differs from git">
           Check the <Link href={scoped("/drift", { namespace })}>drift report</Link> for manual
           changes, and its <Link href={sourceHref}>source</Link> for commits that are not applied.

@@ -4,13 +4,14 @@ import { undoRollout } from "@/actions/undo";
 import type { Schemas } from "@/api/client";
 import { type ResponseOf, useApi } from "@/api/useApi";
 import { Author } from "@/changes/Author";
-import { Badge } from "@/components/Badge";
+import { Badge, type Tone } from "@/components/Badge";
 import { Card } from "@/components/Card";
 import { Loaded } from "@/components/Loaded";
-import { AgentLink, type ObjectKey, RevisionLink, taskHref } from "@/components/links";
+import { AgentLink, type ObjectKey, taskHref } from "@/components/links";
 import { type Column, Table } from "@/components/Table";
 import { ClockTime } from "@/components/Time";
 import { count, humanize } from "@/format";
+import { ReleaseCommits } from "./ReleaseCommits";
 
 type WorkloadRecord = ResponseOf<"/v1/object/record">;
 
@@ -43,43 +44,40 @@ interface Props {
   status: Schemas["ObjectStatus"];
 }
 
-/** A workload's retained versions and its last failures. */
-export function WorkloadHistory({ object, status }: Props) {
-  const columns: Column<WorkloadRecord["revisions"][number]>[] = [
-    { header: "Generation", cell: (row) => row.generation },
-    { header: "Time", cell: ({ info }) => info && <ClockTime at={info.at} /> },
+const STATES: Record<Schemas["ReleaseState"], [label: string, tone: Tone]> = {
+  current: ["Current", "info"],
+  superseded: ["Superseded", "muted"],
+  incomplete: ["Incomplete", "warn"],
+  rolledBack: ["Rolled back", "bad"],
+};
+
+/** A workload's retained releases and its last failures. */
+export function WorkloadHistory({ object, status: { source } }: Props) {
+  const columns: Column<Schemas["ReleaseView"]>[] = [
+    { header: "Release", cell: (row) => row.number },
     {
-      header: "Cause",
-      cell: ({ info }) =>
-        info && humanize(info.cause) + (info.restores ? ` to generation ${info.restores}` : ""),
+      header: "State",
+      cell({ state }) {
+        const [label, tone] = STATES[state];
+        return <Badge tone={tone}>{label}</Badge>;
+      },
     },
-    {
-      header: "Commit",
-      cell: ({ info }) => <RevisionLink source={status.source} revision={info?.revision} />,
-    },
-    { header: "By", wide: true, cell: ({ info }) => info && <Author by={info.by} /> },
+    { header: "Time", cell: ({ at }) => at && <ClockTime at={at} /> },
+    { header: "Commits", cell: (row) => source && <ReleaseCommits source={source} release={row} /> },
+    { header: "By", wide: true, cell: ({ by }) => by && <Author by={by} /> },
     {
       header: "Actions",
       align: "end",
-      cell: ({ generation }) =>
-        generation === status.generation ? (
-          <Badge tone="info">Current</Badge>
-        ) : (
-          <ActionButton small action={undoRollout(object, { to: generation })} />
-        ),
+      cell: ({ number, state }) =>
+        state !== "current" && <ActionButton small action={undoRollout(object, { to: number })} />,
     },
   ];
   return (
     <Loaded query={useApi("/v1/object/record", object)}>
-      {({ revisions, failures, totalRestarts }) => (
+      {({ releases = [], failures, totalRestarts }) => (
         <>
-          <Card flush title="Versions">
-            <Table
-              label="Versions"
-              rows={revisions}
-              columns={columns}
-              rowKey={(row) => row.generation}
-            />
+          <Card flush title="Releases">
+            <Table label="Releases" rows={releases} columns={columns} rowKey={(row) => row.number} />
           </Card>
           <Card flush title="Last failures" actions={`${count(totalRestarts, "restart")} in total`}>
             <Table
