@@ -7,6 +7,7 @@ use kelson_model::source::{RevisionHealth, SourceRecord};
 
 use crate::context::Context;
 use crate::reply::Reply;
+use crate::report::with_blamed_release;
 use crate::state::State;
 
 pub(crate) fn apply(state: &mut State, context: &Context, command: &RecordFate) -> Reply {
@@ -43,7 +44,9 @@ pub(crate) fn apply(state: &mut State, context: &Context, command: &RecordFate) 
     };
     // A temporary change, such as a task replacement, adds no history row.
     if let Some(outcome) = outcome.filter(|_| before != settled) {
-        state.push_history(context.history_row(source, Some(revision), outcome, message));
+        let failed = object.as_ref().and_then(|it| state.objects.get(it));
+        let message = failed.map_or(message.clone(), |it| with_blamed_release(it, message));
+        state.push_history(context.history_row(source, Some(revision), outcome, &message));
     }
     record.fate = Some(RevisionHealth {
         health: *health,
