@@ -116,9 +116,14 @@ fn a_rollback_needs_confirmation_only_for_deletions_beyond_the_last_change() {
         .repo
         .commit_file("README.md", "", "unrelated")
         .unwrap();
-    assert!(run(&cluster, "unpin", 5).contains("changes none of the objects"));
+    assert!(run(&cluster, "unpin", 5).contains("Service shop/web"));
     cluster.commit("web", &web("fixed"));
-    run(&cluster, "unpin", 0);
+    let rest = run(&cluster, "unpin", 5);
+    assert!(
+        rest.contains("Service shop/d") && !rest.contains("shop/web"),
+        "{rest}"
+    );
+    run(&cluster, "unpin --anyway", 0);
 }
 
 #[test]
@@ -237,7 +242,10 @@ fn a_team_rolls_back_its_own_source_and_workloads_but_not_the_shared_source() {
     assert!(team("rollback --source dev --reason x", 5).contains(Code::Denied.id()));
     team("rollback --reason x", 0);
     reaches(&good);
-    assert!(team("unpin", 5).contains("before the pin"));
+    assert!(team("unpin", 5).contains(Code::WouldUndo.id()));
+    for name in ["a", "b", "c", "d"] {
+        std::fs::remove_file(own.path().join(file(name))).unwrap();
+    }
     let next = commit("web", "worse");
     team("source fetch own", 0);
     team("unpin", 0);
@@ -251,6 +259,7 @@ fn a_team_rolls_back_its_own_source_and_workloads_but_not_the_shared_source() {
     };
     admin(&format!("pin {next} --reason freeze"));
     assert!(team("unpin", 5).contains("cluster-wide operator"));
+    assert!(team("rollout undo web --reason leaks --yes", 5).contains("cluster-wide operator"));
     admin("unpin");
     team("rollout undo web --reason leaks --yes", 0);
     assert!(team("status web", 0).contains("leaks"));

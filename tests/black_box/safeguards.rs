@@ -71,9 +71,13 @@ fn an_override_is_not_ended_before_a_newer_revision() {
         let unpin = format!("unpin --source {source}");
         run(&cli, &pin, 0);
         reaches("applied", &good);
-        assert!(run(&cli, &unpin, 5).contains("before the pin"));
+        assert!(run(&cli, &unpin, 5).contains("rolled-back release"));
         run(&cli, &format!("{unpin} --anyway"), 0);
+        reaches("applied", &bad);
         run(&cli, &pin, 0);
+        reaches("applied", &good);
+        let stale = format!("{unpin} --anyway --revision {bad}");
+        assert!(run(&cli, &stale, 5).contains("is pinned to"));
         let fix = commit(repo, name, "fix");
         run(&cli, "source fetch shop", 0);
         assert_eq!(run(&cli, &format!("{unpin} --if-newer"), 0), "");
@@ -92,7 +96,10 @@ fn an_override_is_not_ended_before_a_newer_revision() {
                 cli.run(&["drift", "-A", "-o", "json"]).unwrap().stdout
             });
             assert!(run(&cli, &resume, 5).contains("reverts the manual change"));
-            let newer = commit(repo, name, &grace);
+            let manifest = service(name).instances(0).text("fix");
+            let stop = format!("stop: {{grace: {grace}}}");
+            let manifest = manifest.yaml().replace("stop: {grace: 5s}", &stop);
+            let newer = repo.commit_file(&file(name), manifest, &grace).unwrap();
             reaches("observed", &newer);
             if target.starts_with("--source") {
                 let wait = format!("wait {name} -n shop --revision {newer}");

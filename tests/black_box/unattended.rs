@@ -175,13 +175,14 @@ fn only_a_healthy_revision_is_promoted_by_itself_after_its_soak_or_by_a_tag() {
     comes_to(&cluster, "Environment/staging", &mended, "Healthy");
 
     // Nor is a commit of no branch, at which it is left when its pin goes.
-    let foreign = ["commit-tree", "HEAD^{tree}", "-p", "HEAD", "-m", "foreign"];
+    let tree = format!("{good}^{{tree}}");
+    let foreign = ["commit-tree", &tree, "-p", "HEAD", "-m", "foreign"];
     let foreign = repo.git(&foreign).unwrap().trim().to_owned();
     ok(&format!("pin {foreign} --env staging --reason trying"));
     comes_to(&cluster, "Environment/staging", &foreign, "Healthy");
     ok("unpin --env staging --anyway");
     is_held_in_staging(&cluster, &mended);
-    assert!(ok("why Environment/prod").contains("is not promoted"));
+    assert!(ok("why Environment/prod").contains("nothing is promoted while"));
     let refused = clone.run(&["promote", "prod"]).unwrap();
     assert_eq!(refused.code, Some(5), "{refused}");
     ok(&format!("confirm {mended} --env staging"));

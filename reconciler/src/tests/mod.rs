@@ -22,6 +22,7 @@ mod incremental;
 mod invalid_commits;
 mod invalid_hooks;
 mod lagging;
+mod outlook;
 mod prediction;
 mod promotions;
 mod prune_guard;

@@ -9,8 +9,9 @@ use kelson_model::object::Health;
 use kelson_model::overrides::{Order, Override};
 use kelson_model::principal::Principal;
 use kelson_model::quantity::Millis;
+use kelson_model::soak::{ChangeSet, Soak, SoakClock, Version};
 use kelson_model::source::{RevisionHealth, SourceRecord};
-use kelson_model::time::WallTime;
+use kelson_model::time::{ClusterTime, WallTime};
 use serde_json::json;
 use tempfile::TempDir;
 use tokio::sync::watch;
@@ -83,6 +84,16 @@ impl Leader {
             }),
             ..SourceRecord::default()
         };
+        self.next(staging, last, at).await.is_some()
+    }
+
+    /// The revision that is promoted from `staging` with a soak of one second.
+    async fn next(
+        &mut self,
+        staging: SourceRecord,
+        last: &Revision,
+        at: WallTime,
+    ) -> Option<Order> {
         let row = Row {
             kind: RowKind::Source,
             key: staging.name.clone(),
@@ -110,10 +121,11 @@ impl Leader {
         };
         let spec = SourceSpec {
             after: Some("staging".to_owned()),
+            soak: staging.soak.is_some().then_some(Millis(1000)),
             ..SourceSpec::default()
         };
         let due = self.aiming.promotion(&prod, &spec, &rows, at).await;
-        due.is_some()
+        due.map(|it| it.order)
     }
 
     fn warning(&self) -> &str {
@@ -172,7 +184,48 @@ async fn if_the_last_promoted_commit_is_gone_only_a_later_one_is_promoted() {
 }
 
 #[tokio::test]
-async fn a_soak_ends_when_its_commit_leaves_the_branch_but_not_when_the_branch_is_unavailable() {
+async fn the_newest_soaked_version_is_promoted_if_it_is_on_the_branch_and_newer() {
+    let origin = Repository::new();
+    let first = origin.commit(&[]);
+    let withdrawn = origin.commit(&[("a.txt", "withdrawn")]);
+    origin.git(["branch", "aside"]);
+    origin.git(["reset", "--quiet", "--hard", first.as_str()]);
+    let [second, third, fourth] = ["2", "3", "4"].map(|it| origin.commit(&[("a.txt", it)]));
+    let staging = |versions: &[(&Revision, u64)]| {
+        let version = |(revision, soaked): &(&Revision, u64)| Version {
+            revision: (*revision).clone(),
+            soaked: Some(Millis(*soaked)),
+            changes: ChangeSet::default(),
+        };
+        SourceRecord {
+            name: "Environment/staging".to_owned(),
+            applied: Some(fourth.clone()),
+            soak: Some(Soak {
+                versions: versions.iter().map(version).collect(),
+                clock: Some(SoakClock {
+                    wall: EARLY,
+                    cluster: ClusterTime(0),
+                }),
+                ..Soak::default()
+            }),
+            ..SourceRecord::default()
+        }
+    };
+    let mut leader = Leader::new(&origin).await;
+    leader.fetch().await;
+    let busy = staging(&[(&second, 2000), (&third, 1000), (&fourth, 300)]);
+    let next = leader.next(busy.clone(), &first, EARLY).await;
+    assert_eq!(next, Some(Order::Promote(third)));
+    assert_eq!(leader.aiming.wake, Some(WallTime(EARLY.0 + 700)));
+    // A user has promoted the newest version ahead of its soak.
+    assert_eq!(leader.next(busy, &fourth, EARLY).await, None);
+    assert_eq!(leader.aiming.skipped_promotion, None);
+    let rewritten = staging(&[(&withdrawn, 2000), (&fourth, 300)]);
+    assert_eq!(leader.next(rewritten, &first, EARLY).await, None);
+}
+
+#[tokio::test]
+async fn a_soak_pauses_when_its_commit_leaves_the_branch_but_not_when_the_branch_is_unavailable() {
     let mut it = SteppedLoop::for_environment().await;
     let soaks = |it: &SteppedLoop| it.stand.kernel.inspect(|it| it.source.healthy().is_some());
     let applied = it.stand.repository.head();

@@ -334,16 +334,20 @@ fn a_revision_is_promoted_only_while_it_has_been_healthy_for_long_enough() {
     world.done(fate(Health::Suspended));
     let off_trial = world.refused(promote.clone()).message;
     assert!(off_trial.contains("on its branch"), "{off_trial}");
-    for health in [Health::Healthy, Health::Progressing, Health::Healthy] {
+    for (health, left) in [
+        (Health::Healthy, 1000),
+        (Health::Progressing, 0),
+        (Health::Healthy, 600),
+    ] {
         world.done(fate(health));
         let next = match world.state.sources[staging].healthy() {
-            Some((_, since)) => format!("is promoted at {}", WallTime(since.0 + 1000)),
+            Some((_, since)) => format!("is promoted at {}", WallTime(since.0 + left)),
             None => format!("is not promoted while it is Progressing in {staging}"),
         };
         assert!(told(&world).unwrap().contains(&next), "{:?}", told(&world));
         let status = json!(status_report(&world.state, Some(&ns("shop")), WallTime(0)));
         assert!(status["sources"].to_string().contains(&next), "{status}");
-        world.wait(600);
+        world.wait(400);
         assert_eq!(world.refused(promote.clone()).code, Code::OverrideRefused);
     }
     world.wait(600);

@@ -13,5 +13,6 @@ pub(crate) mod routes;
 mod selection;
 mod set_field;
 mod set_namespace;
+mod soaks;
 mod stage;
 mod status;

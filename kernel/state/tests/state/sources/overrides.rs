@@ -1,12 +1,91 @@
-//! Which overrides a namespace role can change.
+//! Who may change an override, what a change must have seen, and what an override covers.
 
 use kelson_model::code::Code;
+use kelson_model::declared::ApprovalMode;
+use kelson_model::id::Revision;
+use kelson_model::outlook::{Outlook, WaitingRevision};
 use kelson_model::overrides::{Order, SetOverride};
-use kelson_state::command::Command;
+use kelson_model::principal::Principal;
+use kelson_model::request::{RestartWorkload, SetField, SourceReport, StopTask};
+use kelson_model::rollback::UndoRollout;
+use kelson_state::command::{CallFramework, Command};
+use kelson_state::{Entry, Reply, RequestOrigin};
 use serde_json::json;
 
-use crate::support::sources::{SHOP, accept, order, web, with_shop};
-use crate::support::world::through_snapshot;
+use crate::support::sources::{SHOP, accept, declaring, order, web, with_shop};
+use crate::support::world::{World, ns, revision, through_snapshot};
+
+const PROD: &str = "Environment/prod";
+
+fn set(world: &mut World, source: &str, it: Order) {
+    world.wait(1);
+    world.done(Command::SetOverride(order(source, it)));
+}
+
+/// Lifts the newest override of a source.
+fn lift(world: &World, source: &str, anyway: bool) -> Command {
+    let seen = world.source(source).overrides.last().unwrap();
+    Command::SetOverride(SetOverride {
+        anyway,
+        ..SetOverride::lifting(source, seen)
+    })
+}
+
+fn foresee(world: &mut World, source: &str, outlook: Outlook) {
+    world.done(Command::ReportSource(SourceReport {
+        source: source.to_owned(),
+        outlook,
+        ..SourceReport::default()
+    }));
+}
+
+/// `shop` has run `web` v1 and v2, and is pinned to v1 again. Returns the two revisions.
+fn rolled_back() -> (World, Revision, Revision) {
+    let mut world = with_shop(json!({}));
+    let [good, bad] = ["v1", "v2"].map(|it| {
+        accept(&mut world, SHOP, vec![web(it)]);
+        world.applied(SHOP).unwrap()
+    });
+    set(&mut world, SHOP, Order::Pin(good.clone()));
+    world.accept_at(SHOP, &good, vec![web("v1")]);
+    (world, good, bad)
+}
+
+/// `prod` reads `shop` and runs `web`.
+fn with_environment(source: serde_json::Value, mut own: serde_json::Value) -> World {
+    let mut world = with_shop(source);
+    own["source"] = json!("shop");
+    world.commit(vec![declaring("Environment", "prod", own)], Vec::new());
+    foresee(&mut world, SHOP, Outlook::default());
+    world
+}
+
+fn scale(instances: u32) -> Command {
+    Command::SetField(SetField {
+        object: web("").key,
+        path: "/spec/instances".to_owned(),
+        value: json!(instances),
+    })
+}
+
+/// The code with which a team's request is refused, if it is.
+fn by_team(world: &mut World, mut command: Command) -> Option<Code> {
+    if let Command::SetOverride(set) = &mut command {
+        set.by_team = true;
+    }
+    let entry = Entry {
+        asked: Some(RequestOrigin {
+            rules_revision: world.state.rules,
+            from: None,
+            by_team: true,
+        }),
+        ..world.entry(Principal::new("alice", "cli"), command)
+    };
+    match world.apply_entry(&entry) {
+        Reply::Refused(refusal) => refusal.code.known(),
+        _ => None,
+    }
+}
 
 #[test]
 fn a_team_lifts_or_replaces_only_the_pins_and_suspensions_of_a_team() {
@@ -110,11 +189,11 @@ fn only_the_override_that_the_user_saw_is_lifted() {
 fn an_unpin_waits_for_a_revision_without_the_rolled_back_release() {
     let (mut world, _, bad) = rolled_back();
     let waiting = |restores| Outlook {
-        waiting: Some(Box::new(WaitingRevision {
+        waiting: Some(WaitingRevision {
             revision: bad.clone(),
             by: None,
             restores,
-        })),
+        }),
         ..Outlook::default()
     };
     world.state = through_snapshot(&world.state);

@@ -16,7 +16,7 @@ use serde_json::json;
 
 use crate::support::pipeline::{MINUTE, PROD, SOAK, STAGING, promotion, running};
 use crate::support::sources::{accept, declaring, order};
-use crate::support::world::{World, desired, install, service, spec, status, through_snapshot};
+use crate::support::world::{World, desired, install, service, spec, through_snapshot};
 use crate::tasks::workload_record::undo;
 
 #[test]
@@ -201,9 +201,7 @@ fn a_slow_crash_loop_restarts_the_soak_once_it_has_ended() {
     let agent = world.agent(4, 1024);
     for _ in 0..20 {
         let task = world.launch(&service("web"), 0, agent);
-        let mut running = status(task, 1, TaskState::Running);
-        running.started_at = Some(world.wall());
-        world.report(running);
+        world.say(task, TaskState::Running);
         world.wait(5 * MINUTE);
         world.say(task, TaskState::Failed);
         world.staging_is(Health::Healthy, None);

@@ -4,6 +4,7 @@
 pub(crate) mod framework_upgrades;
 pub(crate) mod frameworks;
 pub(crate) mod generator;
+pub(crate) mod pipeline;
 pub(crate) mod source_reports;
 pub(crate) mod sources;
 pub(crate) mod world;

@@ -290,7 +290,7 @@ pub(crate) struct World {
     pub(crate) state: State,
     pub(crate) now: ClusterTime,
     pub(crate) term: u64,
-    revisions: u32,
+    pub(crate) revisions: u32,
     machines: u32,
 }
 
