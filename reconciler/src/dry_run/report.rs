@@ -186,7 +186,7 @@ impl Planner<'_> {
             let more: Vec<Fault> = all.errors.into_iter().filter(is_of_overlay).collect();
             checked.errors.extend(more);
         }
-        let suspension = mirror.suspension(record, self.now).map(|(_, it)| it);
+        let suspension = mirror.suspension(&record, self.now).map(|(_, it)| it);
         for by in record.pinned(self.now).into_iter().chain(suspension) {
             let (message, hint) = (
                 by.to_string(),

@@ -149,7 +149,7 @@ impl LoadedCommit {
     }
 
     /// Whether an object is desired, even if it is still waiting.
-    pub(crate) fn wants(&self, key: &ObjectKey) -> bool {
+    pub fn wants(&self, key: &ObjectKey) -> bool {
         self.objects.get(key).is_some() || self.waits(key)
     }
 
