@@ -122,7 +122,7 @@ pub(crate) async fn execute_plan(
             .iter()
             .filter(|it| it.kind == StepKind::Transfer)
             .count(),
-        unfinished: plan.unfinished.clone(),
+        unfinished: plan.remainder(),
         author: author.filter(|_| !only_reverts),
         is_cancellable: true,
     };

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use kelson_model::code::Code;
 use kelson_model::id::{Digest, Index, Revision};
 use kelson_model::object::{DesiredObject, ObjectKey};
-use kelson_model::request::{Accept, Answer, Refusal, Request, Stage};
+use kelson_model::request::{Accept, Answer, Refusal, Request, Stage, Unfinished};
 
 use super::stage::parts;
 use crate::client::KernelPort;
@@ -41,8 +41,8 @@ pub(crate) struct RevisionSwitch<'a> {
     pub(crate) consent: Option<Digest>,
     /// How many of the pruned objects are transferred to other sources.
     pub(crate) transfers: usize,
-    /// The revisions that later waves wait for after the switch; `None` leaves them unchanged.
-    pub(crate) unfinished: Option<Vec<Revision>>,
+    /// What remains of the release after the switch; `None` leaves that unchanged.
+    pub(crate) unfinished: Option<Unfinished>,
     /// The author of the newest commit that changed an object, unless it only reverts drift.
     pub(crate) author: Option<String>,
     /// Whether a newer revision cancels it.

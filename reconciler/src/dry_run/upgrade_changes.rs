@@ -26,6 +26,7 @@ struct Subject<'a> {
     templates: Vec<TaskTemplate>,
     route: Option<RouteSpec>,
     is_routed: bool,
+    wave: i32,
     is_rolled_back: bool,
     /// Whether it reads the repository of a Source that has gates.
     has_gated_parent: bool,
@@ -78,6 +79,11 @@ impl Subject<'_> {
 type Change = (&'static str, &'static str, fn(&Subject<'_>) -> bool);
 
 const CHANGES: &[Change] = &[
+    (
+        "a wave waits only for the objects that a revision changes",
+        "to wait for an unchanged object, name it in `dependsOn`",
+        |it| it.wave != 0,
+    ),
     (
         "a Service that is rolled back automatically runs the number of instances in git",
         "check `instances` in its manifest",
@@ -324,6 +330,7 @@ fn warnings(live: &Mirror, kinds: &Kinds) -> Vec<Fault> {
             spec,
             route: route_of(key, &object.spec),
             is_routed: routed.contains(&(key.namespace.clone(), key.name.clone())),
+            wave: object.lifecycle.wave,
             is_rolled_back: object.quarantined,
             has_gated_parent: key.kind == ENVIRONMENT
                 && is_gated(&live.repository(&source_name(key))),

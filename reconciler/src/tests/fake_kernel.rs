@@ -559,7 +559,7 @@ impl State {
         self.accepted.push(accept.revision.clone());
         self.source.name = accept.source;
         self.source.applied = Some(accept.revision);
-        self.source.unfinished = accept.unfinished.or(self.source.unfinished.take());
+        self.source.unfinished = accept.unfinished.map(|it| it.revisions);
         self.source.held = None;
         self.source.holds.clear();
         self.publish_source();

@@ -233,9 +233,20 @@ pub struct Accept {
     /// rejected if they now declare fewer.
     #[serde(default, skip_serializing_if = "is_zero")]
     pub transfers: u32,
-    /// What [`crate::source::SourceRecord::unfinished`] is afterwards. Absent: unchanged.
+    /// What remains of the release afterwards. Absent: unchanged.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub unfinished: Option<Vec<Revision>>,
+    pub unfinished: Option<Unfinished>,
+}
+
+/// What remains of a release after an [`Accept`].
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+pub struct Unfinished {
+    /// See [`crate::source::SourceRecord::unfinished`].
+    pub revisions: Vec<Revision>,
+    /// How many of the last staged objects get only the permissions that earlier steps need. They
+    /// keep their revision, because their own change is still to come.
+    pub widened: u32,
 }
 
 /// The reconciler's view of its source.

@@ -6,7 +6,7 @@ use kelson_model::outlook::{Outlook, RollbackCause, RolledBack, WaitingRevision}
 use kelson_model::overrides::{Automatic, Order, Override, SetOverride};
 use kelson_model::request::{
     Accept, AskFetch, Confirm, DeclareSource, DriftReportUpdate, RecordFate, Refusal, RemoveObject,
-    SetField, SetNamespace, SourceReport, Stage, StopTask,
+    SetField, SetNamespace, SourceReport, Stage, StopTask, Unfinished,
 };
 use kelson_model::soak::{ChangeSet, ObjectChange, ObjectContent, Soak, SoakClock, Version};
 use kelson_model::source::{
@@ -25,6 +25,7 @@ form!(Accept {
     source as Name, revision, previous, parts, prune, objects, going, released, hands,
     consent since 2, transfers since 2, unfinished since 5,
 });
+form!(Unfinished { revisions, widened });
 form!(SourceReport {
     source as Name, branch as Name, observed, sync, held, holds, errors, prune_window, kept,
     waiting_more, observed_by as Name, applied_by as Name, outlook since 5,

@@ -7,6 +7,7 @@ use kelson_model::id::{Digest, Revision};
 use kelson_model::object::{DesiredObject, ObjectKey, Origin, Sync};
 use kelson_model::overrides::Override;
 use kelson_model::reason::{HoldReason, KeptReason};
+use kelson_model::request::Unfinished;
 use kelson_model::source::{Held, Kept, Release, SourceRecord};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
@@ -311,6 +312,14 @@ impl Plan {
             .map(|object| self.stamps.replacements.get(&object.key).unwrap_or(object))
             .chain(&self.stamps.marked_due)
             .chain(&self.stamps.widened)
+    }
+
+    /// What remains of the release once [`Self::to_stage`] is applied, if the plan is ordered.
+    pub fn remainder(&self) -> Option<Unfinished> {
+        Some(Unfinished {
+            revisions: self.unfinished.clone()?,
+            widened: u32::try_from(self.stamps.widened.len()).unwrap_or(u32::MAX),
+        })
     }
 
     /// The objects to prune, in order, without those that are held.

@@ -137,9 +137,18 @@ pub(crate) fn apply(
     for desired in &staged.objects {
         changes.extend(rename(state, context, &command.source, desired)?);
     }
-    for desired in &staged.objects {
+    let unfinished = command.unfinished.as_ref();
+    let unfinished = unfinished.filter(|_| state.cluster_version >= 5);
+    let widened = unfinished.map_or(0, |it| announced(it.widened));
+    let first_widened = staged.objects.len().saturating_sub(widened);
+    for (at, desired) in staged.objects.iter().enumerate() {
         state.check_blobs(&desired.key, &desired.spec)?;
-        let from = (command.source.as_str(), Some(&command.revision));
+        let kept = (at >= first_widened).then(|| state.objects.get(&desired.key)?.revision.clone());
+        let kept = kept.flatten();
+        let from = (
+            command.source.as_str(),
+            kept.as_ref().or(Some(&command.revision)),
+        );
         changes.extend(set_object(state, context, from, desired));
     }
     let new_owners = state.transfer_targets(&command.source);
@@ -258,10 +267,11 @@ pub(crate) fn apply(
         name: command.source.clone(),
         ..source
     };
-    let unfinished = command.unfinished.as_ref();
-    let unfinished = unfinished.filter(|_| state.cluster_version >= 5);
     state.put_source(SourceRecord {
-        unfinished: unfinished.or(source.unfinished.as_ref()).cloned(),
+        unfinished: unfinished
+            .map(|it| &it.revisions)
+            .or(source.unfinished.as_ref())
+            .cloned(),
         selection,
         baselines,
         soak: state.stored_soak(&source),

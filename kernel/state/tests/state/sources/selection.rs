@@ -5,6 +5,7 @@ use kelson_model::outlook::Outlook;
 use kelson_model::overrides::{Order, SetOverride};
 use kelson_model::reason::HoldReason;
 use kelson_model::request::SourceReport;
+use kelson_model::request::Unfinished;
 use kelson_state::command::Command;
 use kelson_state::version::CLUSTER_VERSION;
 use serde_json::json;
@@ -43,7 +44,10 @@ fn the_unfinished_revisions_change_only_when_a_switch_names_them() {
     ] {
         let mut command = world.stage(SHOP, vec![web(version)], Vec::new());
         if let Command::Accept(accept) = &mut command {
-            accept.unfinished = named;
+            accept.unfinished = named.map(|revisions| Unfinished {
+                revisions,
+                widened: 0,
+            });
         }
         world.done(command);
         let stored = through_snapshot(&world.state);
@@ -117,4 +121,21 @@ fn a_pin_does_not_move_the_baseline_of_rewritten_history() {
     assert_eq!(world.source(SOURCE).history_baseline(), Some(&revision(2)));
     world.commit(vec![web("v3")], Vec::new());
     assert_eq!(world.source(SOURCE).history_baseline(), Some(&revision(3)));
+}
+
+#[test]
+fn an_object_that_only_gets_permissions_keeps_its_revision() {
+    let mut world = shop_in(World::new(), json!({}));
+    accept(&mut world, SHOP, vec![web("v1")]);
+    let before = world.object(&web("v1").key).revision.clone();
+    for widened in [1, 0] {
+        let mut command = world.stage(SHOP, vec![web("v1")], Vec::new());
+        if let Command::Accept(accept) = &mut command {
+            let revisions = Vec::new();
+            accept.unfinished = Some(Unfinished { revisions, widened });
+        }
+        world.done(command);
+        let after = world.object(&web("v1").key).revision.clone();
+        assert_eq!(after == before, widened == 1);
+    }
 }
