@@ -3,7 +3,7 @@
 //! *Guarantees*: while any generation of a release is retained, so is the one that began it. No
 //! number of other changes evicts the last [`RETAINED_RELEASES`] releases.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use kelson_model::history::{Change, Operation};
@@ -16,7 +16,7 @@ use kelson_scheduler_api::RETAINED_GENERATIONS;
 use super::{Generation, Object, policy_history};
 use crate::context::Context;
 
-/// How many of the releases that an undo can return to are retained, including the current one.
+/// How many of the newest releases are retained, and how many of those that an undo returns to.
 const RETAINED_RELEASES: usize = 5;
 
 impl Generation {
@@ -175,6 +175,11 @@ impl Object {
         let restored = earlier().find(|it| Some(it.number) == generation.restores());
         // The revert of a manual release returns to the one from git.
         let from_git = earlier().find(|it| !self.is_manual(it.release));
+        let from_git = from_git.filter(|it| {
+            earlier()
+                .next()
+                .is_some_and(|last| last.number != it.number)
+        });
         let mut candidates = earlier().next().into_iter().chain(from_git);
         let same = || candidates.find(|it| reader.is_same_release(&it.spec, &generation.spec));
         restored.or_else(same).map(|it| it.release)
@@ -194,6 +199,9 @@ impl Object {
         } else if self.workload.is_some() {
             let proven = self.proven_releases().take(RETAINED_RELEASES);
             kept.extend(proven.map(|it| it.number));
+            // The last generation of a release shows whether it was rolled back.
+            let last = BTreeMap::from_iter(self.history.iter().map(|it| (it.release(), it.number)));
+            kept.extend(last.into_values().rev().take(RETAINED_RELEASES));
             kept.insert(self.quarantined_generation());
             let generations = self.history.iter().filter(|it| kept.contains(&it.number));
             let starts = Vec::from_iter(generations.map(|it| it.release()));
