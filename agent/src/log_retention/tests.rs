@@ -155,7 +155,7 @@ fn small_logs_count_their_blocks_and_inodes_and_evict_no_failure() {
     assert!(node.why(2).contains("--kept-output-bytes"));
     node.run(60, "huge.0", 0, 300 << 10);
     assert_eq!(node.kept(), kept, "a log over the limit evicts no other");
-    node.logs.shrink_to(32 << 10);
+    node.logs.shrink_to(24 << 10);
     assert_eq!(node.kept(), [1]);
     assert!(node.why(59).contains("low on disk"));
 }

@@ -5,6 +5,7 @@ use kelson_reconciler_core::manifest::check_frameworks;
 use serde_json::{Value, json};
 
 use super::world::{KINDS, NOTHING, World, load_texts};
+use crate::support::plans::release;
 use crate::support::resolved;
 
 const HOOK: &str = "hook: before";
@@ -109,6 +110,8 @@ fn a_namespace_relaxes_before_a_hook_and_tightens_after_it() {
     );
     next.push(workload("Job", "migrate", HOOK));
     commit(&mut world, &next);
+    assert_eq!(world.pass(), NOTHING, "removing a protection is held");
+    world.released = Vec::from_iter(world.plan().holds.iter().map(release));
     assert_eq!(world.pass(), ["migrate", "default"]);
     assert!(world.plan().is_empty());
     let both = ["Service/old", "Service/new"];
