@@ -54,10 +54,14 @@ pub(super) fn for_confirmation(state: &State, confirm: &Confirm) -> (Role, Acces
     }
 }
 
-/// Whether deleting this object would discard a cluster-wide operator's pin or suspension.
+/// Whether deleting or changing this object could discard a cluster-wide operator's pin or suspension.
 fn has_binding_override(state: &State, key: &ObjectKey) -> bool {
     let source = state.sources.get(&source_name(key));
-    source.is_some_and(|it| it.overrides.iter().any(Override::binds_team))
+    let parent = state.parent_source(&source_name(key));
+    let inherited = parent.iter().flat_map(|it| &it.overrides);
+    let inherited = inherited.filter(|it| it.order == Order::Suspend(None));
+    let own = source.iter().flat_map(|it| &it.overrides);
+    own.chain(inherited).any(Override::binds_team)
 }
 
 fn operator_of(state: &State, source: &str) -> (Role, AccessScope) {

@@ -6,6 +6,7 @@
 
 use std::collections::BTreeSet;
 
+use kelson_model::declared::{self, ENVIRONMENT};
 use kelson_model::object::ObjectKey;
 use kelson_model::overrides::Order;
 use kelson_model::reason::HoldReason;
@@ -83,6 +84,8 @@ fn find_effects(
     if context.controls.is_reselected {
         blocking.extend(steps.iter().filter_map(|it| unpromoted_change(it)));
     }
+    let escapes = |it: &&Step| escapes_suspension(it, loaded, observed, context);
+    blocking.extend(steps.iter().filter_map(escapes));
     if let Some(kinds) = context.kinds {
         blocking.extend(change_effects(&steps, loaded, observed, kinds));
         let effect_of = |live: &ObservedObject| {
@@ -116,6 +119,37 @@ fn unpromoted_change(step: &Step) -> Option<Effect> {
         );
         Effect::new(EffectKind::SkipsPromotion, &step.object, message)
     })
+}
+
+/// The effect of a step that takes an Environment away from its suspended source. Its objects would
+/// then get what a user has blocked.
+fn escapes_suspension(
+    step: &Step,
+    loaded: &LoadedCommit,
+    observed: &Observed,
+    context: PlanContext<'_>,
+) -> Option<Effect> {
+    let key = Some(&step.object).filter(|it| it.kind == ENVIRONMENT)?;
+    let source = observed.get(key)?.spec.pointer("/source");
+    let after = loaded
+        .object(key)
+        .map(|it| it.desired.spec.pointer("/source"));
+    if step.kind == StepKind::Transfer || after == Some(source) {
+        return None;
+    }
+    let parent = declared::parent_of(&declared::source_name(key), |it| {
+        let live = observed.get(it)?;
+        Some((&live.spec, live.source.as_deref()))
+    })?;
+    let parent = context
+        .controls
+        .others
+        .iter()
+        .find(|it| it.name == parent)?;
+    let mut overrides = parent.overrides.iter();
+    let suspension = overrides.find(|it| it.order == Order::Suspend(None))?;
+    let message = format!("{key} would leave {}, which is {suspension}", parent.name);
+    Some(Effect::new(EffectKind::RemovesProtection, key, message))
 }
 
 fn message(effects: &[Effect], removals: &Removals<'_>, blocks: bool) -> String {

@@ -343,3 +343,37 @@ fn an_empty_revision_of_a_declared_source_is_held_for_one_object_too() {
         assert_eq!(deletions(&plan), [("a", held)]);
     }
 }
+
+#[test]
+fn an_environment_leaves_a_suspended_source_only_after_a_confirmation() {
+    let declarations = |source: Option<&str>| {
+        let manifest = |kind: &str, name: &str, spec| {
+            let text = json!({"apiVersion": "kelson/v1", "kind": kind, "metadata": {"name": name}, "spec": spec});
+            (format!("{name}.yaml"), text.to_string())
+        };
+        let git = json!({"git": {"url": "https://git.test/shop"}});
+        let mut files = Vec::from(["shop", "fork"].map(|it| manifest("Source", it, git.clone())));
+        let spec = |it| json!({"overlay": "prod", "source": it});
+        files.extend(source.map(|it| manifest("Environment", "prod", spec(it))));
+        super::world::load_texts(&files)
+    };
+    let observed = accepted_all(&declarations(Some("shop")));
+    for (order, source, is_held) in [
+        (Some(Order::Suspend(None)), Some("fork"), true),
+        (Some(Order::Suspend(None)), None, true),
+        (Some(Order::Suspend(None)), Some("shop"), false),
+        (None, Some("fork"), false),
+    ] {
+        let shop = at_a("Source/shop", order);
+        let context = PlanContext {
+            source: "dev",
+            controls: SourceControls {
+                others: &[&shop],
+                ..SourceControls::default()
+            },
+            ..PlanContext::default()
+        };
+        let plan = plan(&declarations(source), &observed, context);
+        assert_eq!(plan.is_blocked, is_held, "{source:?}: {:?}", plan.holds);
+    }
+}
