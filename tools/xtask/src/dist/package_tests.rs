@@ -3,9 +3,10 @@
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
+use std::time::Duration;
 
 use kelson_testkit::vm::Vm;
-use kelson_testkit::{Dev, TestRepo, programs};
+use kelson_testkit::{Dev, Look, TestRepo, programs, wait_for};
 
 use super::archives::pack;
 use super::output::write_checksums;
@@ -40,8 +41,19 @@ fn compile_schedulers(work: &Path) -> PathBuf {
         .unwrap();
     let dev = Dev::builder().repo(repo.path()).data_dir(work.join("dev"));
     let dev = dev.env("KELSON_BASELINE_CPU", "1").start().unwrap();
-    // A sync waits for all built-in frameworks.
     dev.settle(&commit).unwrap();
+    // A sync waits only for the frameworks that it needs. The others compile in the background.
+    let listed = dev.cli().json(&["frameworks"]).unwrap();
+    let frameworks = listed.get("items").unwrap().as_array().unwrap().len();
+    wait_for("all are compiled", Duration::from_secs(300), || {
+        let files = std::fs::read_dir(&cache)?.flatten().map(|it| it.path());
+        let compiled = files.filter(|it| it.extension().is_some_and(|it| it == "sum"));
+        Ok(match compiled.count() {
+            count if count >= frameworks => Look::Found(()),
+            count => Look::NotYet(format!("{count} of {frameworks}")),
+        })
+    })
+    .unwrap();
     cache
 }
 
