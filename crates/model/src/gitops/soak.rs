@@ -258,6 +258,26 @@ impl Soak {
         self.end_from(released.unwrap_or(0));
     }
 
+    /// Ends the soak of every version in which an object has a release, including those from before
+    /// it returned to that release. `declared` is its release after the recorded changes.
+    pub fn end_release(&mut self, object: &ObjectKey, release: &Digest, declared: &Digest) {
+        let (mut has_it, mut is_unknown) = (declared == release, false);
+        let mut later = &self.pending;
+        for version in self.versions.iter_mut().rev() {
+            match later.of(object).next() {
+                Some(first) => {
+                    has_it = (first.before.as_ref()).is_some_and(|it| it.release == *release);
+                    is_unknown = false;
+                }
+                None => is_unknown |= later.is_truncated,
+            }
+            if (has_it || is_unknown) && version.soaked.take().is_some() {
+                self.is_stale = true;
+            }
+            later = &version.changes;
+        }
+    }
+
     /// Pauses the soak until a crashing workload has recovered or gets a new release.
     pub fn pause_for_crash(&mut self, object: &ObjectKey, until: WallTime, now: SoakClock) {
         self.pause(now);

@@ -76,7 +76,7 @@ impl State {
     }
 
     /// The digest of the release in an object's specification.
-    fn release_of(&self, key: &ObjectKey, spec: &Spec) -> Digest {
+    pub(super) fn release_of(&self, key: &ObjectKey, spec: &Spec) -> Digest {
         self.template_reader(key).release_digest(spec)
     }
 
@@ -131,6 +131,7 @@ impl State {
                     is_under_pin: false,
                 };
                 self.update_rolled_back(source, |all| insert(all, rolled_back));
+                self.end_soaks_with(before, after.spec_in_git());
                 self.withdraw_rolled_back(source);
             }
             (Some(was), None) if was == self.release_of(key, &after.spec) => {
@@ -234,6 +235,9 @@ impl State {
                 && added < RolledBack::MAX_PER_SOURCE
                 && let Some((from, containing)) = self.start_of_release(source, key, before)
             {
+                if let Some((soak, released)) = record.soak.as_mut().zip(released.as_ref()) {
+                    soak.end_release(key, released, released);
+                }
                 let skipped = self.first_change_after(source, key, revision, from);
                 let skipped = skipped.filter(|_| is_pinned);
                 let rolled_back = RolledBack {

@@ -7,6 +7,7 @@ use kelson_model::object::Health;
 use kelson_model::quantity::Millis;
 use kelson_model::soak::{Soak, SoakClock, VERSIONS_SINCE};
 use kelson_model::source::SourceRecord;
+use kelson_model::spec::Spec;
 use kelson_model::task::StopReason;
 use kelson_model::time::WallTime;
 use kelson_model::workload_record::TaskFailure;
@@ -86,6 +87,7 @@ impl State {
         };
         if has_failed(object) && !has_failed(&known) {
             self.update_soak(source, |soak| soak.end_failed(&object.key, true));
+            self.end_soaks_with(&known, &object.spec);
         }
         self.track_workload_rollback(source, &known, object);
     }
@@ -102,7 +104,7 @@ impl State {
         let Some((until, source)) = until.zip(object.source.as_ref()) else {
             return;
         };
-        let newest = object.history.last();
+        let (newest, task_generation) = (object.history.last(), task.generation());
         let is_newest = newest.is_some_and(|it| it.template_ids.contains(&task.template_id()));
         self.update_soak(source, |soak| {
             soak.end_failed(&object.key, is_newest);
@@ -110,6 +112,18 @@ impl State {
                 soak.pause_for_crash(&object.key, until, context.soak_clock());
             }
         });
+        if let Some(crashed) = object.generation_of(task_generation) {
+            self.end_soaks_with(&object, &crashed.spec);
+        }
+    }
+
+    /// Ends the soak of the versions in which an object has the release of `spec`.
+    pub(super) fn end_soaks_with(&mut self, object: &Object, spec: &Spec) {
+        let (key, Some(source)) = (&object.key, &object.source) else {
+            return;
+        };
+        let [release, declared] = [spec, object.spec_in_git()].map(|it| self.release_of(key, it));
+        self.update_soak(source, |soak| soak.end_release(key, &release, &declared));
     }
 
     /// When a workload counts as recovered, if a failure of this task is part of a crash loop.

@@ -220,6 +220,21 @@ fn a_slow_crash_loop_restarts_the_soak_once_it_has_ended() {
 }
 
 #[test]
+fn a_release_that_returns_and_is_undone_ends_the_soak_of_its_first_version_too() {
+    let mut world = World::pipeline();
+    let first = world.applied(STAGING);
+    world.wait(SOAK.0);
+    for version in ["v2", "v3", "v2"] {
+        world.release(vec![running("web", version)]);
+        world.wait(MINUTE);
+    }
+    world.done(undo("web", 4, 1));
+    world.release(vec![running("web", "v4")]);
+    world.wait(SOAK.0 - 1);
+    assert_eq!(world.soaked(), first);
+}
+
+#[test]
 fn a_rollback_withdraws_a_promotion_that_is_not_applied_yet() {
     let mut world = World::pipeline();
     let first = world.applied(STAGING).unwrap();
