@@ -115,7 +115,20 @@ test("a source is rolled back, unpinned, suspended and confirmed @slow", async (
   await checkAccessibility(page);
   await page.getByRole("tab", { name: "Activity" }).click();
   await expect(page.getByRole("row", { name: "Overridden" })).toContainText(/admin .*ui/);
-  await act(page, "Unpin", '"v1""v2"');
+  await expect(page.getByText("Waiting for unpin").locator("+ dd")).toContainText("Release v2");
+  const dialog = page.getByRole("dialog");
+  await button(page, "Unpin").click();
+  await expect(dialog).toContainText("brings back a rolled-back release");
+  await project.kelson("pin", first, "--source", project.source, "--reason", "another incident");
+  await button(dialog, "Unpin").click();
+  await expect(dialog.getByRole("alert")).toContainText("another incident");
+  await button(dialog, "Cancel").click();
+  await expect(page.getByRole("row", { name: "Pinned to" })).toContainText("another incident");
+  await button(page, "Unpin").click();
+  await expect(dialog).toContainText('"v1""v2"');
+  await button(dialog, "Unpin").click();
+  await dialog.getByLabel("Unpin anyway").check();
+  await button(dialog, "Unpin").click();
   await project.healthy(second);
 
   await act(page, "Suspend sync", "Tasks keep running", { Reason: "freeze" });
@@ -130,12 +143,30 @@ test("a source is rolled back, unpinned, suspended and confirmed @slow", async (
   await page.getByRole("tab", { name: "Commits" }).click();
   await page.route("**/v1/git/plan?*", (route) => route.abort());
   await button(page.getByRole("row", { name: "Add the app" }), "Pin").click();
-  const dialog = page.getByRole("dialog");
   await dialog.getByLabel("Reason").fill("restore");
   await expect(button(dialog, "Pin")).toBeDisabled();
   await dialog.getByLabel("Continue without the plan").check();
   await button(dialog, "Pin").click();
   await project.healthy(first);
+});
+
+test("the dialog of one hold does not show the deletions of another @slow", async ({
+  page,
+  project,
+}) => {
+  const guarded = project.service("v1", { instances: 0 }, { prune: "confirm" });
+  const job = (name: string) => project.manifest("Job", name, { run: { command: "true" } });
+  const jobs = Object.fromEntries(["a", "b", "c"].map((it) => [`${it}.yaml`, job(it)]));
+  await project.deploy({ "app.yaml": guarded, ...jobs }, "Add the app");
+  await project.repository.git("rm", "--quiet", "app.yaml", "a.yaml");
+  await project.repository.git("commit", "--quiet", "--amend", "--message", "Add two jobs");
+  await project.kelson("source", "fetch", project.source);
+  await page.goto(`/ui/sources/${project.source}`);
+  await expect(button(page, "Confirm")).toHaveCount(2);
+  await button(page, "Confirm").first().click();
+  const dialog = page.getByRole("dialog");
+  await expect(dialog).toContainText("another hold keeps 1 of those to delete");
+  await expect(dialog.getByText("It is deleted")).toHaveCount(1);
 });
 
 test("drift shows both values and the author, and can be reverted @slow", async ({

@@ -1,6 +1,6 @@
 import { useMutation, useQuery } from "@tanstack/react-query";
 import { useId, useState } from "react";
-import { isTransient } from "@/api/client";
+import { ApiError, isTransient } from "@/api/client";
 import { PlanEffect } from "@/changes/PlanEffect";
 import { SNAPSHOT, usePlan } from "@/changes/usePlan";
 import { Dialog } from "@/components/Dialog";
@@ -12,6 +12,9 @@ import type { Action } from "./action";
 import { FieldInput } from "./FieldInput";
 import { useDenial } from "./permission";
 import { Submission } from "./submission";
+
+/** The kernel's refusal of a request that would undo a repair, which `anyway` overrides. */
+const WOULD_UNDO = "K0373";
 
 interface Props {
   action: Action;
@@ -42,6 +45,8 @@ export function ActionDialog({ action, onClose, onDone }: Props) {
     onSuccess: (reply) => onDone(reply ? `${action.done}: ${reply}` : action.done),
   });
   const isUnknown = isTransient(sending.error);
+  const wouldUndo = sending.error instanceof ApiError && sending.error.code === WOULD_UNDO;
+  const [anyway, setAnyway] = useState(false);
   const lacksPlan = planned !== undefined && !plan.data;
   const isReady = request && !denial && !sending.isPending && (!lacksPlan || skipsPlan);
 
@@ -49,7 +54,9 @@ export function ActionDialog({ action, onClose, onDone }: Props) {
     if (!isReady) return;
     const filled = [...new FormData(form)].filter(([, value]) => value !== "");
     const values = Object.fromEntries(filled.map(([name, value]) => [name, String(value)]));
-    sending.mutate((isUnknown && sending.variables) || new Submission(request(values)));
+    const asked = request(values);
+    if (wouldUndo && anyway && "setOverride" in asked) asked.setOverride.anyway = true;
+    sending.mutate((isUnknown && sending.variables) || new Submission(asked));
   }
 
   const footer = (
@@ -85,7 +92,13 @@ export function ActionDialog({ action, onClose, onDone }: Props) {
       <Loaded query={proposal}>{({ effect }) => effect}</Loaded>
       {planned && (
         <Loaded query={plan}>
-          {(data) => <PlanEffect plan={data} ignoredHolds={planned.ignoredHolds} />}
+          {(data) => (
+            <PlanEffect
+              plan={data}
+              ignoredHolds={planned.ignoredHolds}
+              heldObjects={planned.heldObjects}
+            />
+          )}
         </Loaded>
       )}
       {lacksPlan && !denial && (
@@ -119,6 +132,16 @@ export function ActionDialog({ action, onClose, onDone }: Props) {
             </Notice>
           ) : (
             <ErrorState error={sending.error} />
+          )}
+          {wouldUndo && (
+            <label className="check">
+              <input
+                type="checkbox"
+                checked={anyway}
+                onChange={(event) => setAnyway(event.target.checked)}
+              />
+              {action.label} anyway
+            </label>
           )}
         </div>
       )}

@@ -1,6 +1,6 @@
 import type { Schemas } from "@/api/client";
 import { ActionButton } from "./ActionButton";
-import { pinnedRevision, promotedRevision } from "./overrides";
+import { findPin } from "./overrides";
 import { promote, rollBack, unpin } from "./revision";
 import { fetchNow, toggleSync } from "./sync";
 
@@ -13,13 +13,13 @@ interface Props {
 
 export function SourceActions({ source, previous, small }: Props) {
   const { status, settings } = source;
-  const pin = pinnedRevision(status);
-  const candidate = previous?.status.applied;
+  const pin = findPin(status);
+  // A pinned environment runs an older revision, which is no candidate.
+  const candidate =
+    previous && status.nextPromotion && !findPin(previous.status) && previous.status.applied;
   const namespace = source.operatorNamespace ?? undefined;
   const actions = [
-    candidate &&
-      candidate !== promotedRevision(status) &&
-      promote(status, previous.status, candidate),
+    candidate && promote(status, previous.status, candidate),
     settings?.url && fetchNow(source),
     pin && { ...unpin(status, pin), namespace },
     status.applied && rollBack(status, undefined, namespace),

@@ -19,7 +19,13 @@ export interface Field {
 export interface Proposal {
   effect: ReactNode;
   /** A revision whose plan is part of the effect. */
-  plan?: { source: string; revision: string; ignoredHolds?: string[] };
+  plan?: {
+    source: string;
+    revision: string;
+    ignoredHolds?: string[];
+    /** The IDs of objects that stay, because another hold guards their deletion. */
+    heldObjects?: string[];
+  };
   fields?: Field[];
   /** Absent if the action is impossible, which `effect` explains. Empty fields have no value. */
   request?(values: Partial<Record<string, string>>): Schemas["Request"];

@@ -7,11 +7,12 @@ import { useIsClusterReader } from "@/shell/useNamespace";
 import type { Action, Proposal } from "./action";
 import { EXPIRY, REASON } from "./fields";
 import { nameOf } from "./objects";
-import { isSuspended, pinnedRevision } from "./overrides";
+import { findSuspension, lifting, pinnedRevision } from "./overrides";
 import { PlanWarnings } from "./PlanWarnings";
 import { trackedRevision } from "./sync";
 
 type Status = Schemas["SourceStatus"];
+type Hold = Schemas["Held"];
 
 function pinning(status: Status, revision: string): Proposal {
   const source = status.name;
@@ -22,7 +23,7 @@ function pinning(status: Status, revision: string): Proposal {
           This pins the source to <code>{revision.slice(0, 7)}</code>, bypassing approval and sync
           windows. New commits wait until you unpin it.
         </p>
-        {isSuspended(status) && (
+        {findSuspension(status) && (
           <Notice tone="warn">
             The source is suspended. The pin takes effect when you resume it.
           </Notice>
@@ -93,8 +94,8 @@ export function rollBack(status: Status, chosen?: string, namespace?: string): A
   };
 }
 
-export function unpin(status: Status, pin: string): Action {
-  const source = status.name;
+export function unpin(status: Status, pin: Schemas["Override"]): Action {
+  const { name: source, waiting } = status;
   return {
     label: "Unpin",
     icon: PinOff,
@@ -102,19 +103,37 @@ export function unpin(status: Status, pin: string): Action {
     done: `Unpinned ${source}`,
     propose: () => ({
       effect: (
-        <p>
-          The source returns to the revision that it tracks, even if that is the one that was rolled
-          back.
-        </p>
+        <>
+          <p>The source returns to the revision that it tracks.</p>
+          {waiting && waiting.restores.length > 0 && (
+            <Notice tone="bad" title="This brings back a rolled-back release">
+              {waiting.restores.map(nameOf).join(", ")}
+            </Notice>
+          )}
+        </>
       ),
-      plan: { source, revision: trackedRevision(status) },
-      request: () => ({ setOverride: { source, order: { pin }, lifts: true } }),
+      plan: { source, revision: waiting?.revision ?? trackedRevision(status) },
+      request: () => lifting(source, pin),
     }),
   };
 }
 
+/** These holds cover a whole revision, and list objects that another one may decide about. */
+const WHOLE_REVISION = ["Approval", "Atomic", "Behind", "ForcePush", "Window"];
+
+/** The IDs of the objects whose deletion this hold's confirmation does not permit. */
+function heldByOthers(hold: Hold, others: Hold[]): string[] {
+  const own = new Set(hold.objects.map(objectId));
+  return others.flatMap(({ reason, objects }) =>
+    objects.map(objectId).filter((id) => !WHOLE_REVISION.includes(reason) || !own.has(id)),
+  );
+}
+
 /** Releases one hold. The kernel rejects the digest if the hold has changed since it was shown. */
-export function release(source: string, revision: string, hold: Schemas["Held"]): Action {
+export function release({ name: source, holds }: Status, revision: string, hold: Hold): Action {
+  const others = holds.filter((it) => it.reason !== hold.reason);
+  const heldObjects = heldByOthers(hold, others);
+  const own = hold.objects.filter((it) => !heldObjects.includes(objectId(it)));
   const isApproval = hold.reason === "Approval";
   const target = `${revision.slice(0, 7)} for ${source}`;
   return {
@@ -127,9 +146,9 @@ export function release(source: string, revision: string, hold: Schemas["Held"])
       effect: isApproval ? (
         <p>You approve these changes. A commit with other changes needs a new approval.</p>
       ) : (
-        <HoldNotice hold={hold} />
+        <HoldNotice hold={{ ...hold, objects: own }} />
       ),
-      plan: { source, revision, ignoredHolds: [hold.reason] },
+      plan: { source, revision, ignoredHolds: [hold.reason], heldObjects },
       request: () => ({ confirm: { source, revision, hold: hold.digest ?? hold.reason } }),
     }),
   };

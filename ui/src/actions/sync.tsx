@@ -5,7 +5,7 @@ import { type ObjectKey, objectId } from "@/components/links";
 import type { Action, Proposal } from "./action";
 import { EXPIRY, REASON } from "./fields";
 import { CLUSTER_KINDS, nameOf } from "./objects";
-import { isSuspended, pinnedRevision, promotedRevision } from "./overrides";
+import { findSuspension, lifting, pinnedRevision, promotedRevision } from "./overrides";
 
 type Status = Schemas["SourceStatus"];
 
@@ -43,7 +43,8 @@ export function toggleSync(status: Status, object?: ObjectKey): Action {
   const target = object ? nameOf(object) : status.name;
   const namespace = object && !CLUSTER_KINDS.includes(object.kind) ? object.namespace : undefined;
   const override = { source: status.name, order: { suspend: object ?? null } };
-  if (isSuspended(status, object)) {
+  const suspension = findSuspension(status, object);
+  if (suspension) {
     return {
       label: "Resume sync",
       icon: Play,
@@ -52,7 +53,7 @@ export function toggleSync(status: Status, object?: ObjectKey): Action {
       namespace,
       propose: async () => ({
         ...(await resumption(status, object)),
-        request: () => ({ setOverride: { ...override, lifts: true } }),
+        request: () => lifting(status.name, suspension),
       }),
     };
   }
@@ -67,7 +68,9 @@ export function toggleSync(status: Status, object?: ObjectKey): Action {
         <p>
           Commits are not applied, and drift is reported but not corrected. Tasks keep running and
           are still replaced if they fail.
-          {!object && " Environments that read the same repository keep syncing."}
+          {!object &&
+            !status.name.startsWith("Environment/") &&
+            " Environments that read its repository are suspended with it."}
         </p>
       ),
       fields: [REASON, EXPIRY],

@@ -100,7 +100,7 @@ const ROLLOUT = {
 export function steerRollout(
   verb: keyof typeof ROLLOUT,
   object: ObjectKey,
-  { message }: Schemas["ObjectStatus"],
+  { message, generation, rollout }: Schemas["ObjectStatus"],
 ): Action {
   const [word, icon, effect] = ROLLOUT[verb];
   return {
@@ -117,7 +117,9 @@ export function steerRollout(
           <Facts items={[["Status", message && <Message key="status" text={message} />]]} />
         </>
       ),
-      request: () => call("service", verb, object),
+      // A pause is safe at any step. The others must not act on one that the user has not seen.
+      request: () =>
+        call("service", verb, object, verb === "pause" ? {} : { generation, step: rollout?.step }),
     }),
   };
 }

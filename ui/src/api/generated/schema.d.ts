@@ -1631,6 +1631,7 @@ export interface components {
             source: string;
             /** Format: uint32 */
             transfers?: number;
+            unfinished?: components["schemas"]["Unfinished"] | null;
         };
         AcceptRepository: {
             object: components["schemas"]["ObjectKeyInput"];
@@ -1808,6 +1809,8 @@ export interface components {
             certifies: components["schemas"]["Digest"];
             since: components["schemas"]["Index"];
         };
+        /** @enum {string} */
+        Automatic: "version" | "revision";
         AutoscaleStatus: {
             condition: components["schemas"]["ScaleCondition"] | null;
             /** Format: uint32 */
@@ -1954,11 +1957,14 @@ export interface components {
             isWaiting: boolean;
         };
         Change: {
+            commit?: components["schemas"]["CommitRef"] | null;
             fields?: string[];
             /** Format: uint64 */
             generation: number;
             object: components["schemas"]["ObjectKey"];
             operation: components["schemas"]["Operation"];
+            /** Format: uint64 */
+            release?: number;
         };
         ChangeCursor: {
             cluster: string;
@@ -2013,6 +2019,14 @@ export interface components {
             apiVersion: string;
             items: components["schemas"]["Commit"][];
             kind: string;
+        };
+        CommitRef: {
+            author: string;
+            revision: components["schemas"]["Revision"];
+        };
+        CommitRefInput: {
+            author: string;
+            revision: components["schemas"]["Revision"];
         };
         CompletedBackup: {
             added: components["schemas"]["Bytes"];
@@ -2143,6 +2157,7 @@ export interface components {
             status: components["schemas"]["ObjectStatus"] | null;
         };
         DesiredObject: {
+            commits?: components["schemas"]["CommitRefInput"][];
             key: components["schemas"]["ObjectKeyInput"];
             labels?: {
                 [key: string]: string;
@@ -2395,6 +2410,8 @@ export interface components {
             at: string;
             by: components["schemas"]["Principal"];
             cause: components["schemas"]["GenerationCause"];
+            commits?: components["schemas"]["CommitRef"][];
+            previous?: components["schemas"]["Revision"] | null;
             /** Format: uint64 */
             restores: number | null;
             revision: components["schemas"]["Revision"] | null;
@@ -2826,6 +2843,10 @@ export interface components {
             items: components["schemas"]["NamespaceView"][];
             kind: string;
         };
+        NextPromotion: {
+            due: string;
+            revision: components["schemas"]["Revision"];
+        };
         NodeCondition: {
             message: string;
             reason: string;
@@ -2875,6 +2896,7 @@ export interface components {
             namespace: string;
             origin: components["schemas"]["Origin"] | null;
             reason: string | null;
+            release?: components["schemas"]["ReleaseRef"] | null;
             revision: string | null;
             rollback?: components["schemas"]["RollbackStatus"] | null;
             rollout: components["schemas"]["Rollout"] | null;
@@ -2934,6 +2956,15 @@ export interface components {
         };
         /** @enum {string} */
         Outcome: "applied" | "restored" | "refused" | "held" | "confirmed" | "healthy" | "degraded" | "edited" | "overridden" | "lifted" | "removed" | "firing" | "resolved";
+        Outlook: {
+            committed?: [
+                components["schemas"]["ObjectKeyInput"],
+                number
+            ][];
+            selection?: components["schemas"]["Digest"] | null;
+            unchanged?: components["schemas"]["Revision"] | null;
+            waiting?: components["schemas"]["WaitingRevisionInput"] | null;
+        };
         Override: {
             at: string;
             by: components["schemas"]["Principal"];
@@ -3254,6 +3285,7 @@ export interface components {
         RecordFate: {
             health: components["schemas"]["Health"];
             message: string;
+            object?: components["schemas"]["ObjectKeyInput"] | null;
             revision: components["schemas"]["Revision"];
             source: string;
         };
@@ -3302,6 +3334,23 @@ export interface components {
             /** Format: uint32 */
             line: number;
             message: string;
+        };
+        ReleaseRef: {
+            commit: components["schemas"]["Revision"] | null;
+            /** Format: uint64 */
+            number: number;
+        };
+        /** @enum {string} */
+        ReleaseState: "current" | "superseded" | "incomplete" | "rolledBack";
+        ReleaseView: {
+            at: string | null;
+            by: components["schemas"]["Principal"] | null;
+            commits: components["schemas"]["CommitRef"][];
+            /** Format: uint64 */
+            number: number;
+            previous: components["schemas"]["Revision"] | null;
+            revision: components["schemas"]["Revision"] | null;
+            state: components["schemas"]["ReleaseState"];
         };
         RemoveObject: {
             object: components["schemas"]["ObjectKeyInput"];
@@ -3549,12 +3598,14 @@ export interface components {
             applied: components["schemas"]["Revision"] | null;
             changes: components["schemas"]["PlannedChange"][];
             commit: components["schemas"]["Commit"];
+            environments: components["schemas"]["RevisionPlan"][];
             errors: components["schemas"]["Fault"][];
             holds: components["schemas"]["Held"][];
             kept: components["schemas"]["Kept"][];
             /** Format: uint */
             omitted: number;
             preview: components["schemas"]["Preview"] | null;
+            source: string;
             summary: string;
             taskAgents: {
                 [key: string]: string;
@@ -3598,6 +3649,8 @@ export interface components {
         };
         Rollout: {
             state: components["schemas"]["RolloutState"];
+            /** Format: uint32 */
+            step?: number | null;
         };
         /** @enum {string} */
         RolloutState: "progressing" | "complete" | "rolledBack" | "paused";
@@ -3719,10 +3772,13 @@ export interface components {
             weight: number;
         };
         SetOverride: {
+            anyway?: boolean;
+            automatic?: components["schemas"]["Automatic"] | null;
             lasts?: components["schemas"]["Millis"] | null;
             lifts?: boolean;
             order: components["schemas"]["OrderInput"];
             reason?: string;
+            seen?: string | null;
             soak?: components["schemas"]["Millis"] | null;
             source: string;
         };
@@ -3781,6 +3837,7 @@ export interface components {
             kept?: components["schemas"]["KeptInput"][];
             observed?: components["schemas"]["Revision"] | null;
             observedBy?: string | null;
+            outlook?: components["schemas"]["Outlook"];
             pruneWindow?: components["schemas"]["Millis"] | null;
             source: string;
             sync: components["schemas"]["Sync"];
@@ -3812,7 +3869,9 @@ export interface components {
             observed: string | null;
             observedBy: string | null;
             overrides?: components["schemas"]["Override"][];
+            suspendedWith?: string | null;
             sync: components["schemas"]["Sync"];
+            waiting?: components["schemas"]["WaitingRevision"] | null;
             /** Format: uint32 */
             waitingMore?: number;
         };
@@ -3821,6 +3880,7 @@ export interface components {
             /** Format: uint */
             objects: number;
             operatorNamespace: string | null;
+            promotion: components["schemas"]["NextPromotion"] | null;
             settings: components["schemas"]["SourceSettings"] | null;
             status: components["schemas"]["SourceStatus"];
         };
@@ -3956,6 +4016,8 @@ export interface components {
             resources: components["schemas"]["Resources"] | null;
             /** Format: uint32 */
             restarts: number;
+            /** Format: uint64 */
+            run?: number | null;
             startedAt: string | null;
             state: components["schemas"]["TaskState"];
             stop: components["schemas"]["StopRow"] | null;
@@ -4074,18 +4136,29 @@ export interface components {
             /** Format: uint64 */
             generation: number;
             object: components["schemas"]["ObjectKey"];
+            /** Format: uint64 */
+            release: number;
             /** Format: uint */
             replacedTasks: number;
+            restores: components["schemas"]["ReleaseView"] | null;
             target: components["schemas"]["WorkloadRevision"];
             warnings: string[];
         };
         UndoRollout: {
+            anyway?: boolean;
             /** Format: uint64 */
             generation: number;
             object: components["schemas"]["ObjectKeyInput"];
             reason?: string;
             /** Format: uint64 */
+            release?: number;
+            /** Format: uint64 */
             to: number;
+        };
+        Unfinished: {
+            revisions: components["schemas"]["Revision"][];
+            /** Format: uint32 */
+            widened: number;
         };
         Usage: {
             /** Format: uint64 */
@@ -4182,6 +4255,16 @@ export interface components {
             reason: string;
             workload: components["schemas"]["ObjectKey"];
         };
+        WaitingRevision: {
+            by: string | null;
+            restores: components["schemas"]["ObjectKey"][];
+            revision: components["schemas"]["Revision"];
+        };
+        WaitingRevisionInput: {
+            by?: string | null;
+            restores: components["schemas"]["ObjectKeyInput"][];
+            revision: components["schemas"]["Revision"];
+        };
         /** Format: uint64 */
         WallTime: number;
         WhyReport: {
@@ -4231,6 +4314,7 @@ export interface components {
         };
         WorkloadRecordView: {
             failures: components["schemas"]["FailureRow"][];
+            releases: components["schemas"]["ReleaseView"][];
             revisions: components["schemas"]["WorkloadRevision"][];
             /** Format: uint64 */
             totalRestarts: number;
@@ -4239,6 +4323,8 @@ export interface components {
             /** Format: uint64 */
             generation: number;
             info: components["schemas"]["GenerationInfo"] | null;
+            /** Format: uint64 */
+            release: number;
         };
         WorkloadTotals: {
             /** Format: uint64 */
@@ -5766,6 +5852,7 @@ export interface operations {
             query: {
                 source: string;
                 revision: string;
+                alone?: boolean;
             };
             header?: never;
             path?: never;

@@ -20,8 +20,8 @@ const RESULTS = ["applied", "refused", "held"];
 
 /** The commits of a source, each with its last result in the cluster. */
 export function Commits({ status }: { status: Schemas["SourceStatus"] }) {
-  const { name: source, applied, observed } = status;
-  const revision = useParam("start")[0] || (observed ?? applied ?? "");
+  const { name: source, applied, observed, waiting } = status;
+  const revision = useParam("start")[0] || (waiting?.revision ?? observed ?? applied ?? "");
   const log = useApi(
     "/v1/git/commits",
     { source, revision, limit: PAGE_SIZE },

@@ -1,4 +1,4 @@
-import { isSuspended, pinnedRevision } from "@/actions/overrides";
+import { findSuspension, pinnedRevision } from "@/actions/overrides";
 import type { Schemas } from "@/api/client";
 import { Badge } from "@/components/Badge";
 import { StateBadge } from "@/components/StateBadge";
@@ -13,7 +13,7 @@ export function SourceBadges({ status }: { status: Schemas["SourceStatus"] }) {
       )}
       <StateBadge state={status.sync} />
       {pinnedRevision(status) && <Badge tone="warn">Pinned</Badge>}
-      {isSuspended(status) && <Badge tone="warn">Suspended</Badge>}
+      {(findSuspension(status) || status.suspendedWith) && <Badge tone="warn">Suspended</Badge>}
     </span>
   );
 }

@@ -23,7 +23,7 @@ import { SourceObjects } from "./SourceObjects";
 import { previousOf, type Source, useSources } from "./useSources";
 
 function Details({ source: { status, settings, objects, healthySince } }: { source: Source }) {
-  const { name, applied, observed, nextPromotion } = status;
+  const { name, applied, observed, waiting, nextPromotion } = status;
   const canReadGit = useIsClusterReader();
   return (
     <>
@@ -59,6 +59,17 @@ function Details({ source: { status, settings, objects, healthySince } }: { sour
                     source={name}
                     revision={observed}
                     author={status.observedBy}
+                  />
+                ),
+              ],
+              [
+                "Waiting for unpin",
+                waiting && waiting.revision !== observed && (
+                  <Revision
+                    key="waiting"
+                    source={name}
+                    revision={waiting.revision}
+                    author={waiting.by}
                   />
                 ),
               ],

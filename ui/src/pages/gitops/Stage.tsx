@@ -1,6 +1,6 @@
 import { useEffect, useState } from "react";
 import { Link } from "wouter";
-import { promotedRevision } from "@/actions/overrides";
+import { findPin, waitingRevision } from "@/actions/overrides";
 import { SourceActions } from "@/actions/SourceActions";
 import { Diagnostics } from "@/changes/Diagnostics";
 import { Card } from "@/components/Card";
@@ -13,13 +13,13 @@ import { Revision } from "./Revision";
 import { SourceBadges } from "./SourceBadges";
 import type { Source } from "./useSources";
 
-function Soak({ since, total }: { since: string; total: number }) {
+function Soak({ due, total }: { due: string; total: number }) {
   const [now, setNow] = useState(Date.now);
   useEffect(() => {
     const timer = setInterval(() => setNow(Date.now()), 1000);
     return () => clearInterval(timer);
   }, []);
-  const elapsed = Math.min(Math.max(now - Date.parse(since), 0), total);
+  const elapsed = Math.min(Math.max(total - (Date.parse(due) - now), 0), total);
   return (
     <div className="row">
       <progress className="grow" aria-label="Soak" value={elapsed} max={total} />
@@ -32,11 +32,13 @@ function Soak({ since, total }: { since: string; total: number }) {
 
 /** One environment of a pipeline. */
 export function Stage({ source, previous }: { source: Source; previous?: Source }) {
-  const { status, settings, objects } = source;
-  const { name, applied, observed, nextPromotion } = status;
-  const candidate = previous?.status.applied;
-  const isPending = candidate && candidate !== promotedRevision(status);
-  const soakingSince = !previous?.status.isOffTrial && previous?.healthySince;
+  const { status, settings, objects, promotion } = source;
+  const { name, applied, nextPromotion } = status;
+  const waiting = waitingRevision(status);
+  const isPending = previous && nextPromotion;
+  // A pinned environment runs an older revision, which is not next.
+  const candidate =
+    promotion?.revision ?? (previous && !findPin(previous.status) && previous.status.applied);
   const gates = [
     settings?.soakMs && `${duration(settings.soakMs)} soak`,
     settings?.needsApproval && "manual approval",
@@ -52,12 +54,7 @@ export function Stage({ source, previous }: { source: Source; previous?: Source 
               "Applied",
               applied ? <Revision key="applied" source={name} revision={applied} /> : "None",
             ],
-            [
-              "Waiting",
-              observed && observed !== applied && (
-                <Revision key="waiting" source={name} revision={observed} />
-              ),
-            ],
+            ["Waiting", waiting && <Revision key="waiting" source={name} revision={waiting} />],
             ["Author", status.appliedBy],
             ["Tracks", settings?.after?.replace("Environment/", "") ?? status.branch],
             ["Gates", settings && (gates.filter(Boolean).join(", ") || "None")],
@@ -68,21 +65,19 @@ export function Stage({ source, previous }: { source: Source; previous?: Source 
           <div className="stage-next stack tight">
             <div className="row">
               <h3 className="grow">Next</h3>
-              {applied && (
+              {applied && candidate && (
                 <Link href={scoped("/history", { source: name, from: applied, to: candidate })}>
                   Compare
                 </Link>
               )}
             </div>
-            <Revision source={previous.status.name} revision={candidate} />
-            {soakingSince && settings?.soakMs ? (
-              <Soak since={soakingSince} total={settings.soakMs} />
+            {candidate && <Revision source={previous.status.name} revision={candidate} />}
+            {promotion && settings?.soakMs ? (
+              <Soak due={promotion.due} total={settings.soakMs} />
             ) : (
-              nextPromotion && (
-                <p className="muted">
-                  <Message text={nextPromotion} />
-                </p>
-              )
+              <p className="muted">
+                <Message text={nextPromotion} />
+              </p>
             )}
           </div>
         )}

@@ -63,7 +63,10 @@ export function WorkloadHistory({ object, status: { source } }: Props) {
       },
     },
     { header: "Time", cell: ({ at }) => at && <ClockTime at={at} /> },
-    { header: "Commits", cell: (row) => source && <ReleaseCommits source={source} release={row} /> },
+    {
+      header: "Commits",
+      cell: (row) => source && <ReleaseCommits source={source} release={row} />,
+    },
     { header: "By", wide: true, cell: ({ by }) => by && <Author by={by} /> },
     {
       header: "Actions",
@@ -77,7 +80,12 @@ export function WorkloadHistory({ object, status: { source } }: Props) {
       {({ releases = [], failures, totalRestarts }) => (
         <>
           <Card flush title="Releases">
-            <Table label="Releases" rows={releases} columns={columns} rowKey={(row) => row.number} />
+            <Table
+              label="Releases"
+              rows={releases}
+              columns={columns}
+              rowKey={(row) => row.number}
+            />
           </Card>
           <Card flush title="Last failures" actions={`${count(totalRestarts, "restart")} in total`}>
             <Table

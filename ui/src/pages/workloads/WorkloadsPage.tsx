@@ -42,7 +42,9 @@ export const COLUMNS: Column<Schemas["ObjectStatus"]>[] = [
   {
     header: "Revision",
     wide: true,
-    cell: (row) => <RevisionLink revision={row.release?.commit ?? row.revision} source={row.source} />,
+    cell: (row) => (
+      <RevisionLink revision={row.release?.commit ?? row.revision} source={row.source} />
+    ),
   },
 ];
 
