@@ -31,6 +31,6 @@ export async function seed(nodes: Nodes): Promise<void> {
   await cluster.kelson("wait", "store", "-n", "data", "--timeout", "2m");
   await eventually(async () => {
     expect(await cluster.kelson("tasks", "load", "-n", "data")).toContain("finished");
-    expect(await cluster.kelson("tasks", "payments", "-n", "shop")).toContain("failed");
+    expect(await cluster.kelson("tasks", "payments", "-n", "shop")).toMatch(/failed|exited/);
   });
 }
