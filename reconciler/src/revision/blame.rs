@@ -1,13 +1,14 @@
 //! Finds the commits of a revision that changed each object of a plan.
 //!
-//! *Flow*: [`FileHistory`] lists the commits that changed an object's manifest, overlays or
-//! referenced files. If there are several, a bisection renders some of them to find those that
-//! changed its release or, if none did, anything else of it.
+//! *Flow*: if one commit alone changed an object's manifest, overlays or referenced files, it is
+//! the cause. Otherwise a bisection renders commits to find those that changed the object's release
+//! or, if none did, anything else of it.
 //!
-//! *Caveats*: the search has a time limit. An object that it has not settled by then gets the
-//! newest commits that changed its files, or none.
+//! *Caveats*: the search has a time limit, after which the remaining objects get no commits. So do
+//! those of a return to an earlier revision.
 
 use std::collections::BTreeMap;
+use std::collections::btree_map::Entry;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -25,8 +26,10 @@ use crate::sync::retry::{PassError, blocking};
 
 /// The longest that a search delays a revision.
 const TIME_LIMIT: Duration = Duration::from_secs(5);
-/// A source with more objects takes too long to render again.
+/// A source with more objects takes too long to render again, so only its files are compared.
 const MAX_RENDERED_OBJECTS: usize = 20_000;
+/// How many invalid commits in a row are passed over.
+const MAX_INVALID_COMMITS: usize = 32;
 
 /// The commits behind a plan.
 #[derive(Debug, Default)]
@@ -92,16 +95,60 @@ pub(crate) async fn blame(
         let renderer = Renderer {
             git: &git,
             kinds: &kinds,
-            loader: may_render.then_some(loader),
+            loader,
             rendered: BTreeMap::new(),
-            deadline: Instant::now() + TIME_LIMIT,
         };
-        renderer.blame(&subjects, &revision)
+        find_commits(&git, may_render.then_some(renderer), &subjects, &revision)
     };
     Ok(blocking(search).await?.unwrap_or_else(|error| {
         tracing::warn!(%error, "cannot find the commits that changed the objects of a revision");
         Blame::default()
     }))
+}
+
+fn find_commits(
+    git: &GitSource,
+    mut renderer: Option<Renderer<'_>>,
+    subjects: &[Subject],
+    tip: &Revision,
+) -> Result<Blame, SourceError> {
+    let all = subjects.iter().flat_map(|it| &it.files).map(String::as_str);
+    let history = FileHistory::new(git, all, Instant::now() + TIME_LIMIT);
+    // Two commits are enough to know that rendering must decide.
+    let limit = renderer.as_ref().map_or(CommitRef::MAX_PER_CHANGE, |_| 2);
+    let mut searched = Vec::new();
+    for subject in subjects {
+        let touching = history.changes(&subject.paths(), (tip, subject.before.as_ref()), limit)?;
+        if history.is_late() {
+            break;
+        }
+        searched.push((subject, touching));
+    }
+    let (mut blame, mut nearest) = (Blame::default(), usize::MAX);
+    for (subject, mut found) in searched {
+        if let Some(renderer) = renderer.as_mut().filter(|_| found.len() != 1) {
+            found = renderer.search(&history, subject, tip, !found.is_empty())?;
+        }
+        if let Some(newest) = found.first().filter(|it| it.depth < nearest) {
+            nearest = newest.depth;
+            blame.author = Some(newest.commit.author_name().to_owned());
+        }
+        let commits = found.iter().map(|it| CommitRef {
+            revision: it.commit.revision.clone(),
+            author: it.commit.author_name().to_owned(),
+        });
+        blame.commits.insert(subject.key.clone(), commits.collect());
+    }
+    if history.is_late() {
+        tracing::warn!("the search for the commits that changed each object has timed out");
+    }
+    Ok(blame)
+}
+
+impl Subject {
+    fn paths(&self) -> Vec<&str> {
+        self.files.iter().map(String::as_str).collect()
+    }
 }
 
 /// What is compared between two commits.
@@ -111,154 +158,83 @@ enum Aspect {
     Manifest,
 }
 
-/// An object at one commit.
-#[derive(Debug, Clone, PartialEq, Eq)]
-enum Rendering {
-    Valid(Digest),
-    Absent,
-    /// It may be in a file that has an error.
-    Invalid,
-}
-
 /// Renders the commits of one source.
 struct Renderer<'a> {
     git: &'a Arc<GitSource>,
     kinds: &'a Kinds,
-    loader: Option<Loader>,
+    loader: Loader,
     rendered: BTreeMap<Revision, LoadedCommit>,
-    deadline: Instant,
 }
 
 impl Renderer<'_> {
-    fn blame(mut self, subjects: &[Subject], tip: &Revision) -> Result<Blame, SourceError> {
-        let files = subjects.iter().flat_map(|it| &it.files).map(String::as_str);
-        let mut history = FileHistory::new(self.git, files, self.deadline);
-        let mut searched = Vec::new();
-        for subject in subjects {
-            let files = Vec::from_iter(subject.files.iter().map(String::as_str));
-            searched.push(history.changes(&files, tip, subject.before.as_ref())?);
-        }
-        let (mut blame, mut nearest) = (Blame::default(), usize::MAX);
-        for (subject, candidates) in subjects.iter().zip(&searched) {
-            let found = self.select(&subject.key, candidates);
-            let commits = Vec::from_iter(found.iter().map(|it| CommitRef {
-                revision: it.commit.revision.clone(),
-                author: it.commit.author_name().to_owned(),
-            }));
-            if let Some(newest) = found.first().filter(|it| it.depth < nearest) {
-                nearest = newest.depth;
-                blame.author = Some(newest.commit.author_name().to_owned());
-            }
-            blame.commits.insert(subject.key.clone(), commits);
-        }
-        Ok(blame)
-    }
-
-    /// The candidates that changed an object.
-    fn select<'c>(&mut self, key: &ObjectKey, candidates: &'c [FileCommit]) -> Vec<&'c FileCommit> {
-        let mut found = Vec::new();
+    /// The commits that changed an object. Unless `is_in_files`, the change is in none of its
+    /// present files, as after the deletion of an overlay.
+    fn search(
+        &mut self,
+        history: &FileHistory<'_>,
+        subject: &Subject,
+        tip: &Revision,
+        is_in_files: bool,
+    ) -> Result<Vec<FileCommit>, SourceError> {
+        let (files, range) = (subject.paths(), (tip, subject.before.as_ref()));
         for aspect in [Aspect::Release, Aspect::Manifest] {
-            if candidates.len() < 2 || !found.is_empty() {
-                break;
+            let mut differs =
+                |new: &Revision, old: Option<&Revision>| -> Result<_, SourceError> {
+                    if is_in_files && !history.differ(&files, new, old)? {
+                        return Ok(false);
+                    }
+                    Ok(self.digest(Some(new), subject, aspect)?
+                        != self.digest(old, subject, aspect)?)
+                };
+            let found = history.bisect(range, CommitRef::MAX_PER_CHANGE, &mut differs)?;
+            if !found.is_empty() {
+                return Ok(found);
             }
-            let mut bisection = Bisection {
-                renderer: self,
-                key,
-                aspect,
-                candidates,
-                found: &mut found,
-            };
-            if bisection.search(0, candidates.len()).is_none() {
-                break;
-            }
         }
-        if found.is_empty() {
-            found.extend(candidates.iter().take(CommitRef::MAX_PER_CHANGE));
-        }
-        // A merge differs from both parents even if it only combines their changes.
-        if found.iter().any(|it| it.commit.parents.len() < 2) {
-            found.retain(|it| it.commit.parents.len() < 2);
-        }
-        found
+        Ok(Vec::new())
     }
 
-    /// `None` if the commit cannot be rendered within the limits.
-    fn render(&mut self, revision: &Revision, key: &ObjectKey, of: Aspect) -> Option<Rendering> {
-        if Instant::now() > self.deadline {
-            return None;
-        }
-        if !self.rendered.contains_key(revision) {
-            let files = self.git.at(revision.clone());
-            let loaded = match self.loader.as_mut()?.load(&files, self.kinds) {
-                Ok(desired) => desired.loaded,
-                Err(SourceError::NoManifestDirectory { .. }) => LoadedCommit::default(),
-                Err(error) => {
-                    tracing::info!(%error, "cannot render an earlier commit");
-                    return Some(Rendering::Invalid);
-                }
+    /// Identifies an object at a commit or, if its file is invalid there, at the last valid one.
+    /// `None` if it does not exist.
+    fn digest(
+        &mut self,
+        revision: Option<&Revision>,
+        Subject { key, files, .. }: &Subject,
+        aspect: Aspect,
+    ) -> Result<Option<Digest>, SourceError> {
+        let (git, kinds, mut next) = (self.git, self.kinds, revision.cloned());
+        for _ in 0..MAX_INVALID_COMMITS {
+            let Some(revision) = next else {
+                break;
             };
-            self.rendered.insert(revision.clone(), loaded);
+            let loaded = self.load(&revision)?;
+            if let Some(desired) = loaded.object(key).map(|it| &it.desired) {
+                let whole = (&desired.labels, &desired.lifecycle, &desired.spec);
+                return Ok(match aspect {
+                    Aspect::Release => Some(kinds.release_digest(&key.kind, &desired.spec)),
+                    Aspect::Manifest => serde_json::to_vec(&whole).ok().map(|it| Digest::of(&it)),
+                });
+            }
+            let is_invalid = loaded.in_invalid_files.contains_key(key)
+                || files.iter().any(|it| loaded.invalid_files.contains(it));
+            if !is_invalid {
+                break;
+            }
+            next = git.commit(&revision)?.parents.into_iter().next();
         }
-        let loaded = self.rendered.get(revision)?;
-        Some(match (loaded.object(key), of) {
-            (Some(object), Aspect::Release) => {
-                Rendering::Valid(self.kinds.release_digest(&key.kind, &object.desired.spec))
+        Ok(None)
+    }
+
+    fn load(&mut self, revision: &Revision) -> Result<&LoadedCommit, SourceError> {
+        Ok(match self.rendered.entry(revision.clone()) {
+            Entry::Occupied(known) => known.into_mut(),
+            Entry::Vacant(place) => {
+                let files = self.git.at(revision.clone());
+                place.insert(match self.loader.load(&files, self.kinds) {
+                    Err(SourceError::NoManifestDirectory { .. }) => LoadedCommit::default(),
+                    desired => desired?.loaded,
+                })
             }
-            (Some(object), Aspect::Manifest) => {
-                let desired = &object.desired;
-                let parts = (&desired.labels, &desired.lifecycle, &desired.spec);
-                Rendering::Valid(Digest::of(&serde_json::to_vec(&parts).ok()?))
-            }
-            (None, _) if loaded.faults.is_empty() => Rendering::Absent,
-            (None, _) => Rendering::Invalid,
         })
-    }
-}
-
-/// The search among the candidates of one object, which are ordered from the newest.
-struct Bisection<'a, 'r, 'c> {
-    renderer: &'a mut Renderer<'r>,
-    key: &'a ObjectKey,
-    aspect: Aspect,
-    candidates: &'c [FileCommit],
-    found: &'a mut Vec<&'c FileCommit>,
-}
-
-impl Bisection<'_, '_, '_> {
-    /// Adds the changes among the candidates from `newer` up to, but excluding, `older`. Returns
-    /// `None` if it has reached a limit.
-    fn search(&mut self, newer: usize, older: usize) -> Option<()> {
-        let after = self.last_valid(newer)?;
-        if self.found.len() >= CommitRef::MAX_PER_CHANGE || after == self.last_valid(older)? {
-            return Some(());
-        }
-        if older - newer > 1 {
-            let middle = newer.midpoint(older);
-            self.search(newer, middle)?;
-            return self.search(middle, older);
-        }
-        // The next candidate may be on another branch.
-        let candidate = self.candidates.get(newer)?;
-        for parent in &candidate.commit.parents {
-            if self.renderer.render(parent, self.key, self.aspect)? == after {
-                return Some(());
-            }
-        }
-        self.found.push(candidate);
-        Some(())
-    }
-
-    /// The object at a candidate or, if it is invalid there, at the next older one. The position
-    /// after the last candidate stands for its parent.
-    fn last_valid(&mut self, position: usize) -> Option<Rendering> {
-        let older = self.candidates.iter().skip(position);
-        let parent = self.candidates.last()?.commit.parents.first();
-        for revision in older.map(|it| &it.commit.revision).chain(parent) {
-            match self.renderer.render(revision, self.key, self.aspect)? {
-                Rendering::Invalid => {}
-                rendering => return Some(rendering),
-            }
-        }
-        Some(Rendering::Absent)
     }
 }

@@ -1,28 +1,40 @@
-//! Finds the commits that changed given files, as `git log -- FILES` does.
+//! Finds the commits of a range that changed something, by bisection along first parents.
 //!
-//! At a merge, the search follows only a parent that has the same files, if there is one. All
-//! searches of one [`FileHistory`] share its comparisons of commits, and its limits.
+//! A search compares a number of commits that is logarithmic in the length of the range. If a merge
+//! made the change, it continues on the merged branch. All searches of one [`FileHistory`] share
+//! its ranges, its comparisons and its deadline.
+//!
+//! *Caveats*: a change that a later commit of the range has reverted may be missed.
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::cell::RefCell;
+use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 use std::time::Instant;
 
+use git2::Oid;
 use kelson_model::id::Revision;
 
+use super::commits::{find_commit, revision_of};
 use super::error::SourceError;
 use super::git::GitSource;
 use super::history::CommitInfo;
 
-/// How far a search goes back from the tip, in commits.
-const MAX_DEPTH: usize = 10_000;
-/// The same, if no earlier revision ends it.
-const MAX_OPEN_DEPTH: usize = 1_000;
+/// How far a search goes back along one branch, in commits.
+const MAX_RANGE: usize = 10_000;
+/// How many merges of merges it follows.
+const MAX_NESTING: usize = 16;
 
-/// A commit that changed one of the files of a search.
+/// The first parents of a range, newest first, and then the commit before it: `None` after a root.
+type Chain = Rc<Vec<Option<Revision>>>;
+
+/// Tells whether something differs between a commit and an older one, or the empty repository.
+pub type Comparison<'a> = dyn FnMut(&Revision, Option<&Revision>) -> Result<bool, SourceError> + 'a;
+
+/// A commit that a search has found.
 #[derive(Debug, Clone)]
 pub struct FileCommit {
     /// The commit.
-    pub commit: Rc<CommitInfo>,
+    pub commit: CommitInfo,
     /// Its distance from the tip, in commits.
     pub depth: usize,
 }
@@ -34,9 +46,8 @@ pub struct FileHistory<'a> {
     /// The files of all searches, and their directories.
     relevant: BTreeSet<&'a str>,
     deadline: Instant,
-    commits: BTreeMap<Revision, Rc<CommitInfo>>,
-    differences: BTreeMap<(Revision, Revision), BTreeSet<String>>,
-    ancestry: BTreeMap<(Revision, Revision), bool>,
+    chains: RefCell<BTreeMap<(Revision, Vec<Revision>), Chain>>,
+    differences: RefCell<BTreeMap<(Revision, Revision), BTreeSet<String>>>,
 }
 
 /// A path and the directories that contain it.
@@ -56,108 +67,162 @@ impl<'a> FileHistory<'a> {
             git,
             relevant: files.into_iter().flat_map(with_directories).collect(),
             deadline,
-            commits: BTreeMap::new(),
-            differences: BTreeMap::new(),
-            ancestry: BTreeMap::new(),
+            chains: RefCell::default(),
+            differences: RefCell::default(),
         }
     }
 
-    /// The commits after `before` and up to `tip` that changed one of `files`, nearest first. If
-    /// `before` does not precede them, as after a rollback, earlier commits are searched too.
+    /// Whether the deadline has passed, so that a search may be incomplete.
+    pub fn is_late(&self) -> bool {
+        Instant::now() > self.deadline
+    }
+
+    /// Up to `limit` commits after `before` and up to `tip` that changed one of `files`, newest
+    /// first.
     ///
     /// # Errors
     /// `NoSuchRevision`, `Damaged`, `Gone`.
     pub fn changes(
-        &mut self,
+        &self,
         files: &[&str],
-        tip: &Revision,
-        before: Option<&Revision>,
+        range: (&Revision, Option<&Revision>),
+        limit: usize,
     ) -> Result<Vec<FileCommit>, SourceError> {
-        if let Some(before) = before.filter(|it| self.commit(it).is_ok()) {
-            if !self.differ(files, tip, before)? {
-                return Ok(Vec::new());
-            }
-            let found = self.walk(files, tip, Some(before))?;
-            if !found.is_empty() {
-                return Ok(found);
-            }
-        }
-        self.walk(files, tip, None)
+        self.bisect(range, limit, &mut |new, old| self.differ(files, new, old))
     }
 
-    fn walk(
-        &mut self,
-        files: &[&str],
-        tip: &Revision,
-        before: Option<&Revision>,
+    /// Like [`Self::changes`], for whatever `differs` compares.
+    ///
+    /// # Errors
+    /// `NoSuchRevision`, `Damaged`, `Gone`, and those of `differs`.
+    pub fn bisect(
+        &self,
+        (tip, before): (&Revision, Option<&Revision>),
+        limit: usize,
+        differs: &mut Comparison<'_>,
     ) -> Result<Vec<FileCommit>, SourceError> {
-        let max_depth = before.map_or(MAX_OPEN_DEPTH, |_| MAX_DEPTH);
-        let (mut found, mut seen) = (Vec::new(), BTreeSet::new());
-        let mut waiting = VecDeque::from([(tip.clone(), 0)]);
-        'commits: while let Some((revision, depth)) = waiting.pop_front() {
-            if depth > max_depth || Instant::now() > self.deadline {
-                break;
-            } else if Some(&revision) == before || !seen.insert(revision.clone()) {
-                continue;
-            }
-            let commit = self.commit(&revision)?;
-            for parent in &commit.parents {
-                if !self.differ(files, &revision, parent)? {
-                    waiting.push_back((parent.clone(), depth + 1));
-                    continue 'commits;
-                }
-            }
-            let is_out_of_range = match before {
-                Some(before) => self.is_ancestor(&revision, before)?,
-                None => false,
-            };
-            // The first commit of a shallow clone only appears to add every file.
-            if is_out_of_range || commit.parents.is_empty() && self.git.is_shallow()? {
-                continue;
-            }
-            for parent in &commit.parents {
-                if before.map_or(Ok(true), |it| self.differ(files, parent, it))? {
-                    waiting.push_back((parent.clone(), depth + 1));
-                }
-            }
-            found.push(FileCommit { commit, depth });
-        }
-        Ok(found)
+        let mut search = Search {
+            history: self,
+            differs,
+            limit,
+            excluded: Vec::from_iter(before.cloned()),
+            found: Vec::new(),
+        };
+        search.branch(tip, 0)?;
+        Ok(search.found)
     }
 
-    fn commit(&mut self, revision: &Revision) -> Result<Rc<CommitInfo>, SourceError> {
-        if let Some(known) = self.commits.get(revision) {
-            return Ok(Rc::clone(known));
-        }
-        let commit = Rc::new(self.git.commit(revision)?);
-        self.commits.insert(revision.clone(), Rc::clone(&commit));
-        Ok(commit)
-    }
-
-    fn differ(
-        &mut self,
+    /// Whether one of `files` differs between a commit and an older one, or the empty repository.
+    ///
+    /// # Errors
+    /// `NoSuchRevision`, `Damaged`, `Gone`.
+    pub fn differ(
+        &self,
         files: &[&str],
-        one: &Revision,
-        other: &Revision,
+        new: &Revision,
+        old: Option<&Revision>,
     ) -> Result<bool, SourceError> {
-        let pair = (one.clone(), other.clone());
-        if !self.differences.contains_key(&pair) {
+        let Some(old) = old else {
+            return Ok(self.git.blob_ids(new, files)?.iter().any(Option::is_some));
+        };
+        let (pair, mut known) = ((new.clone(), old.clone()), self.differences.borrow_mut());
+        if !known.contains_key(&pair) {
             let is_relevant = |path: &str| self.relevant.contains(path);
-            let changed = self.git.differences((one, other), &is_relevant)?;
-            (self.differences).insert(pair.clone(), changed.into_iter().collect());
+            let changed = self.git.differences((new, old), &is_relevant)?;
+            known.insert(pair.clone(), changed.into_iter().collect());
         }
-        let changed = self.differences.get(&pair);
         let mut paths = files.iter().flat_map(|it| with_directories(it));
+        let changed = known.get(&pair);
         Ok(changed.is_some_and(|changed| paths.any(|it| changed.contains(it))))
     }
 
-    fn is_ancestor(&mut self, older: &Revision, newer: &Revision) -> Result<bool, SourceError> {
-        let pair = (older.clone(), newer.clone());
-        if let Some(known) = self.ancestry.get(&pair) {
-            return Ok(*known);
+    /// The chain from `tip` down to the ancestors of the excluded commits that the repository has.
+    fn chain(&self, tip: &Revision, excluded: &[Revision]) -> Result<Chain, SourceError> {
+        let key = (tip.clone(), excluded.to_vec());
+        if let Some(known) = self.chains.borrow().get(&key) {
+            return Ok(Rc::clone(known));
         }
-        let is_ancestor = self.git.is_ancestor(older, newer)?;
-        self.ancestry.insert(pair, is_ancestor);
-        Ok(is_ancestor)
+        let chain = Rc::new(self.git.read(|repository| {
+            let what = || SourceError::damaged(format!("the history of commit {tip}"));
+            let top = find_commit(repository, tip)?.id();
+            let mut walk = repository.revwalk().map_err(what())?;
+            walk.simplify_first_parent().map_err(what())?;
+            walk.push(top).map_err(what())?;
+            for revision in excluded {
+                if let Ok(commit) = find_commit(repository, revision) {
+                    walk.hide(commit.id()).map_err(what())?;
+                }
+            }
+            let inside: Result<BTreeSet<Oid>, _> = walk.take(MAX_RANGE).collect();
+            let inside = inside.map_err(what())?;
+            let (mut chain, mut next) = (Vec::new(), Some(top));
+            while let Some(id) = next {
+                chain.push(Some(revision_of(id)?));
+                if !inside.contains(&id) {
+                    return Ok(chain);
+                }
+                let commit = repository.find_commit(id).map_err(what())?;
+                next = commit.parent_id(0).ok();
+            }
+            // The first commit of a shallow clone only appears to add every file.
+            if !repository.is_shallow() {
+                chain.push(None);
+            }
+            Ok(chain)
+        })?);
+        self.chains.borrow_mut().insert(key, Rc::clone(&chain));
+        Ok(chain)
+    }
+}
+
+/// One bisection.
+struct Search<'s, 'h, 'c> {
+    history: &'s FileHistory<'h>,
+    differs: &'s mut Comparison<'c>,
+    limit: usize,
+    /// The commits whose ancestors are outside the branch that is being searched.
+    excluded: Vec<Revision>,
+    found: Vec<FileCommit>,
+}
+
+impl Search<'_, '_, '_> {
+    fn is_over(&self) -> bool {
+        self.found.len() >= self.limit || self.history.is_late()
+    }
+
+    fn branch(&mut self, tip: &Revision, depth: usize) -> Result<(), SourceError> {
+        if self.is_over() || self.excluded.len() > MAX_NESTING {
+            return Ok(());
+        }
+        let chain = self.history.chain(tip, &self.excluded)?;
+        self.part(&chain, depth)
+    }
+
+    /// Searches a part of a chain, whose last commit is the one before it.
+    fn part(&mut self, chain: &[Option<Revision>], depth: usize) -> Result<(), SourceError> {
+        let [Some(new), .., old] = chain else {
+            return Ok(());
+        };
+        if self.is_over() || !(self.differs)(new, old.as_ref())? {
+            return Ok(());
+        }
+        if chain.len() > 2 {
+            let middle = chain.len() / 2;
+            self.part(chain.get(..=middle).unwrap_or_default(), depth)?;
+            return self.part(chain.get(middle..).unwrap_or_default(), depth + middle);
+        }
+        let commit = self.history.git.commit(new)?;
+        let (known, mut is_own) = (self.found.len(), true);
+        for merged in commit.parents.iter().skip(1) {
+            let outer = self.excluded.len();
+            self.excluded.extend(old.clone());
+            self.branch(merged, depth + 1)?;
+            self.excluded.truncate(outer);
+            is_own &= self.found.len() == known && (self.differs)(new, Some(merged))?;
+        }
+        if is_own && !self.is_over() {
+            self.found.push(FileCommit { commit, depth });
+        }
+        Ok(())
     }
 }

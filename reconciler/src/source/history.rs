@@ -140,11 +140,6 @@ impl GitSource {
         })
     }
 
-    /// Whether the repository lacks the start of its history.
-    pub(super) fn is_shallow(&self) -> Result<bool, SourceError> {
-        self.read(|repository| Ok(repository.is_shallow()))
-    }
-
     /// Resolves a revision specifier: a branch, a tag, `HEAD`, `HEAD~2` or an abbreviated hash.
     ///
     /// # Errors

@@ -49,7 +49,7 @@ pub(crate) mod tests;
 
 pub use edited::{EditedSource, Edits};
 pub use error::SourceError;
-pub use file_history::{FileCommit, FileHistory};
+pub use file_history::{Comparison, FileCommit, FileHistory};
 pub use git::{CommitFiles, GitSource, Tip};
 pub use history::CommitInfo;
 pub use limits::Limits;

@@ -100,3 +100,29 @@ async fn bases_overlays_and_referenced_files_count() {
         assert_eq!(blamed(&mut harness).await, [cause]);
     }
 }
+
+#[tokio::test]
+async fn the_deletion_of_an_overlay_is_found() {
+    let mut harness = Harness::new();
+    let overlay = |name: &str, fields: &str| {
+        let head = "apiVersion: kelson/v1\nkind: Overlay";
+        format!("{head}\nmetadata: {{name: {name}}}\nspec: {{{fields}}}\n")
+    };
+    let patch = "patches: [{target: {kind: Service}, merge: {spec: {run: {command: two}}}}]";
+    harness.commit(&[
+        ("base/web.yaml", service("web", 1)),
+        (
+            "prod.yaml",
+            overlay("prod", &format!("deploy: true, bases: [base], {patch}")),
+        ),
+    ]);
+    blamed(&mut harness).await;
+    let cause = harness.remove(&["prod.yaml"]);
+    harness.commit(&[("README.md", "a typo")]);
+    harness.start();
+    harness.held("Destructive").await;
+    harness.kernel.confirm("Destructive");
+    harness.settled(&harness.repository.head()).await;
+    harness.stop().await;
+    assert_eq!(blamed(&mut harness).await, [cause]);
+}

@@ -416,8 +416,10 @@ pub(crate) async fn trace(arguments: &Trace, context: &Context) -> Result<Exit> 
         let search = || {
             let is_known = before.is_some() || first_generation == 1;
             let file = origin.as_ref().filter(|_| is_known)?.file.as_str();
-            let mut history = FileHistory::new(&git, [file], Instant::now() + MAX_SEARCH_TIME);
-            let changes = history.changes(&[file], &revision, before.as_ref()).ok()?;
+            let history = FileHistory::new(&git, [file], Instant::now() + MAX_SEARCH_TIME);
+            let changes = history
+                .changes(&[file], (&revision, before.as_ref()), 1)
+                .ok()?;
             Some(changes.first()?.commit.revision.clone())
         };
         let changed = recorded.cloned().or_else(search);

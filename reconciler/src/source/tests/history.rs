@@ -58,11 +58,30 @@ fn the_last_change_of_a_file_is_found_through_merges_and_unrelated_commits() {
         ("d.yaml", Some(&first), None),
     ] {
         let deadline = std::time::Instant::now() + std::time::Duration::from_secs(60);
-        let mut history = crate::source::FileHistory::new(&source, [path], deadline);
-        let changes = history.changes(&[path], &tip, before).unwrap();
+        let history = crate::source::FileHistory::new(&source, [path], deadline);
+        let changes = history.changes(&[path], (&tip, before), 8).unwrap();
         let changes = Vec::from_iter(changes.iter().map(|it| &it.commit.revision));
         assert_eq!(changes, Vec::from_iter(found), "{path}");
     }
+}
+
+#[test]
+fn a_long_range_is_searched_with_few_comparisons() {
+    let repository = Repository::with(&[("a.yaml", "1")]);
+    let first = repository.head();
+    let cause = repository.commit(&[("a.yaml", "2")]);
+    for _ in 0..60 {
+        repository.git(["commit", "--quiet", "--allow-empty", "--message", "other"]);
+    }
+    let (source, mut count) = (repository.open(), 0);
+    let deadline = std::time::Instant::now() + std::time::Duration::from_secs(60);
+    let history = crate::source::FileHistory::new(&source, ["a.yaml"], deadline);
+    let found = history.bisect((&repository.head(), Some(&first)), 8, &mut |new, old| {
+        count += 1;
+        history.differ(&["a.yaml"], new, old)
+    });
+    assert_eq!(found.unwrap().first().unwrap().commit.revision, cause);
+    assert!(count < 15, "{count}");
 }
 
 #[test]
