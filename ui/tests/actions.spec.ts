@@ -84,7 +84,13 @@ test("a rollout is steered, a workload suspended and a task stopped @slow", asyn
   );
   await project.kelson("set", "app", "spec.instances=3");
   await expect.poll(() => project.kelson("drift")).toContain("open");
-  await act(page, "Resume sync", "/spec/instances");
+  await button(page, "Resume sync").click();
+  const dialog = page.getByRole("dialog");
+  await expect(dialog).toContainText("/spec/instances");
+  await button(dialog, "Resume sync").click();
+  await expect(dialog.getByRole("alert")).toContainText("reverts the manual change");
+  await dialog.getByLabel("Resume sync anyway").check();
+  await button(dialog, "Resume sync").click();
   await expect.poll(() => project.kelson("history", "app")).toContain("restored");
 
   await page

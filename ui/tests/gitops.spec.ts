@@ -121,7 +121,7 @@ test("a source is rolled back, unpinned, suspended and confirmed @slow", async (
   await expect(dialog).toContainText("brings back a rolled-back release");
   await project.kelson("pin", first, "--source", project.source, "--reason", "another incident");
   await button(dialog, "Unpin").click();
-  await expect(dialog.getByRole("alert")).toContainText("another incident");
+  await expect(dialog.getByRole("alert").last()).toContainText("another incident");
   await button(dialog, "Cancel").click();
   await expect(page.getByRole("row", { name: "Pinned to" })).toContainText("another incident");
   await button(page, "Unpin").click();

@@ -57,7 +57,7 @@ pub fn apply_versioned(state: &mut State, index: Index, entry: &Entry, since: u3
     let before = state.clone();
     let allowed = command_form(&entry.command).check_cluster_version(since, state.cluster_version);
     let allowed = allowed.and_then(|()| match entry.asked {
-        Some(asked) if asked.by_team => entry.command.check_team_change(state, context.wall),
+        Some(asked) if asked.by_team => entry.command.check_team_change(state, &context),
         Some(_) | None => Ok(()),
     });
     let applied = allowed.and_then(|()| entry.command.apply(state, &context));

@@ -7,6 +7,7 @@ mod conditions;
 mod node_conditions;
 mod promotion;
 mod shared_volumes;
+mod source_status;
 pub mod transfers;
 mod wording;
 mod workload_record;
@@ -55,6 +56,7 @@ pub use self::node_conditions::{
     condition_row, explain_node_conditions, network_condition_of, node_conditions,
 };
 pub use self::promotion::{explain_promotion, next_promotion};
+use self::source_status::source_status;
 pub use self::wording::{describe_volume, line, short_list, short_object_list};
 pub use self::workload_record::{
     HIGH_ERROR_RATE, explain_restarts, explain_rollback, explain_symptom, with_blamed_release,
@@ -126,33 +128,6 @@ pub fn sources_with_sync(
             sync => (record, sync),
         }
     })
-}
-
-fn source_status(state: &State, record: &SourceRecord, sync: Sync, now: WallTime) -> SourceStatus {
-    let parent = state.parent_source(&record.name);
-    let parent = parent.filter(|it| record.inherited_suspension(it, now).is_some());
-    SourceStatus {
-        name: record.name.clone(),
-        branch: record.branch.clone(),
-        observed: record.observed.as_ref().map(ToString::to_string),
-        observed_by: record.observed_by.clone(),
-        applied_by: record.applied_by.clone(),
-        kept: record.kept.clone(),
-        waiting_more: record.waiting_more,
-        applied: record.applied.as_ref().map(ToString::to_string),
-        sync,
-        held: record.held.clone(),
-        holds: record.holds.clone(),
-        errors: record.errors.clone(),
-        health: record.health(),
-        is_off_trial: record.deviates_from_branch(),
-        overrides: record.active_overrides(now).cloned().collect(),
-        next_promotion: explain_promotion(state, &record.name).map(|it| it.message),
-        waiting: record
-            .pinned(now)
-            .and(record.outlook.waiting.as_deref().cloned()),
-        suspended_with: parent.map(|it| it.name.clone()),
-    }
 }
 
 /// A Source or Environment has the health of its objects unless it is blocked. A Policy is always

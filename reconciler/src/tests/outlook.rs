@@ -8,7 +8,7 @@ use kelson_model::principal::Principal;
 use kelson_model::source::SourceRecord;
 use serde_json::json;
 
-use super::harness::service;
+use super::harness::{manifest, service};
 use super::stepped_loop::SteppedLoop;
 
 impl SteppedLoop {
@@ -84,6 +84,10 @@ async fn the_revision_behind_a_pin_restores_a_release_until_a_commit_replaces_it
     assert_eq!(restores(&it), [web()], "a count is no release");
     it.commit_file("web.yaml", "kind: [".to_owned()).await;
     assert_eq!(restores(&it), [web()], "an error is no fix");
+    let renamed = manifest("site", 1, ", lifecycle: {movedFrom: {name: web}}");
+    let renamed = renamed.replace("command: web", "command: bad");
+    it.commit_file("web.yaml", renamed).await;
+    assert_eq!(restores(&it), [web()], "a rename is no fix");
     it.commit_web(3, "fixed").await;
     assert_eq!(restores(&it), []);
 }

@@ -216,11 +216,13 @@ impl Soak {
     }
 
     /// Ends the soak of the versions since an object last had `content`, if it had. Call it before
-    /// [`Self::record_change`].
+    /// [`Self::record_change`]. `has_run` tells whether it ever had that release, which decides for
+    /// a version whose changes were not all recorded.
     pub fn end_reverted(
         &mut self,
         change: &ObjectChange,
         content: Option<&ObjectContent>,
+        has_run: impl FnOnce() -> bool,
     ) -> Option<Reverted> {
         let is_return = |earlier: &&ObjectChange| match change.is_release {
             true => {
@@ -240,6 +242,7 @@ impl Soak {
             let is_listed = it.changes.of(&change.object).next().is_some();
             it.soaked.is_some() && it.changes.is_truncated && !is_listed
         });
+        let unknown = unknown.filter(|_| change.is_release && has_run());
         if let Some(first) = found.map(|(position, _)| position).or(unknown) {
             self.end_from(first);
         }
@@ -288,6 +291,19 @@ impl Soak {
         self.crashing.sort_by_key(|(_, until)| *until);
         let surplus = self.crashing.len().saturating_sub(Self::MAX_CRASHING);
         self.crashing.drain(..surplus);
+    }
+
+    /// Follows the rename of an object.
+    pub fn rename(&mut self, former: &ObjectKey, key: &ObjectKey) {
+        let sets = self.versions.iter_mut().map(|it| &mut it.changes);
+        let changes = sets
+            .chain([&mut self.pending])
+            .flat_map(|it| &mut it.changes);
+        let crashing = self.crashing.iter_mut().map(|(object, _)| object);
+        let objects = changes.map(|it| &mut it.object).chain(crashing);
+        for object in objects.filter(|it| **it == *former) {
+            object.clone_from(key);
+        }
     }
 
     /// The changes of each version with its position, and then the pending ones.

@@ -3,11 +3,11 @@
 use kelson_model::id::VolumeId;
 use kelson_model::object::ObjectKey;
 use kelson_model::request::Refusal;
-use kelson_model::time::WallTime;
 use kelson_model::volume_transfer::ChangeVolumes;
 use serde_json::Value;
 
 use crate::command::{CallFramework, Command};
+use crate::context::Context;
 use crate::state::State;
 
 /// The calls that leave a workload's version and tasks as they are.
@@ -18,9 +18,24 @@ impl Command {
     ///
     /// # Errors
     /// It changes an object that is under a cluster-wide operator's override.
-    pub(crate) fn check_team_change(&self, state: &State, now: WallTime) -> Result<(), Refusal> {
+    pub(crate) fn check_team_change(
+        &self,
+        state: &State,
+        context: &Context,
+    ) -> Result<(), Refusal> {
+        // An external autoscaler keeps the count that git leaves to it.
+        if let Self::SetField(set) = self
+            && let Some(object) = state.objects.get(&set.object)
+            && object
+                .lifecycle
+                .is_owned_by(&set.path, &context.principal.actor)
+            && let Some(pointer) = set.path.strip_prefix("/spec")
+            && state.template_reader(&set.object).is_count(pointer)
+        {
+            return Ok(());
+        }
         let mut changed = self.changed_objects(state).into_iter();
-        changed.try_for_each(|key| state.check_team_change(key, now))
+        changed.try_for_each(|key| state.check_team_change(key, context.wall))
     }
 
     /// The objects whose specification, tasks or data a manual command changes.

@@ -12,6 +12,8 @@ use crate::state::State;
 
 pub(super) fn for_override(state: &State, set: &SetOverride) -> (Role, AccessScope) {
     match &set.order {
+        // Only a reconciler extends a promotion without a record of it.
+        _ if set.automatic.is_some() => (Role::Admin, AccessScope::ClusterWide),
         Order::Suspend(Some(object)) if !RESERVED_KINDS.contains(&&*object.kind) => {
             (Role::Operator, AccessScope::In(object.namespace.clone()))
         }

@@ -48,6 +48,7 @@ pub(crate) fn rename(
     }
     free_name(state, context, key);
     state.rekey_object(former, key);
+    state.track_rename(source, former, key);
     let volumes: Vec<Arc<Volume>> = state.volumes_of(former).cloned().collect();
     for volume in volumes {
         state.put_volume(Volume {

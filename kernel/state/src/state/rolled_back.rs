@@ -223,9 +223,13 @@ impl State {
                     !is_back
                 });
             }
+            let has_run = || {
+                let mut generations = before.into_iter().flat_map(|it| &it.history);
+                generations.any(|it| Some(self.release_of(key, &it.spec)) == release)
+            };
             // Returning to what a pin rolled back does not condemn the pinned revision.
             let soak = record.soak.as_mut().filter(|_| !is_requested);
-            let reverted = soak.and_then(|it| it.end_reverted(&change, new.as_ref()));
+            let reverted = soak.and_then(|it| it.end_reverted(&change, new.as_ref(), has_run));
             let reverted = reverted.filter(|it| it.is_release).map(|it| it.index);
             if change.is_release
                 && !is_requested
@@ -264,6 +268,18 @@ impl State {
         if added > 0 {
             self.withdraw_rolled_back(source);
         }
+    }
+
+    /// Gives a renamed workload's rollbacks and soaking changes its new key.
+    pub(crate) fn track_rename(&mut self, source: &str, former: &ObjectKey, key: &ObjectKey) {
+        if self.cluster_version < VERSIONS_SINCE {
+            return;
+        }
+        self.update_rolled_back(source, |all| {
+            let renamed = all.iter_mut().filter(|it| it.object == *former);
+            renamed.for_each(|it| it.object = key.clone());
+        });
+        self.update_soak(source, |soak| soak.rename(former, key));
     }
 
     /// The first log entry that changed an object after `revision`, if that was applied before the

@@ -12,7 +12,7 @@ use kelson_model::overrides::{Automatic, Order, SetOverride};
 use kelson_model::source::SourceRecord;
 use kelson_model::time::WallTime;
 use kelson_reconciler_core::diff::{Difference, diff_manual_changes};
-use kelson_reconciler_core::manifest::{Kinds, LoadedCommit};
+use kelson_reconciler_core::manifest::{Kinds, LoadedCommit, LoadedObject};
 use kelson_reconciler_core::observed::ObservedObject;
 use kelson_reconciler_core::plan::{Plan, SkipReason, is_owned_by};
 
@@ -153,7 +153,7 @@ impl Reconciler {
             let bad = self.preview(&first.revision).await?;
             let kinds = self.mirror.kinds();
             let has_release_of = |other: &DesiredState, key: &ObjectKey| {
-                match (waiting.loaded.object(key), other.loaded.object(key)) {
+                match (successor(&waiting.loaded, key), other.loaded.object(key)) {
                     (Some(one), Some(other)) => {
                         let release = |it| kinds.release_digest(&key.kind, it);
                         release(&one.desired.spec) == release(&other.desired.spec)
@@ -164,7 +164,7 @@ impl Reconciler {
                 }
             };
             let returns = |key: &&ObjectKey| {
-                let is_hidden = waiting.loaded.object(key).is_none();
+                let is_hidden = successor(&waiting.loaded, key).is_none();
                 let is_running = running.as_ref().is_some_and(|it| has_release_of(it, key));
                 let is_running = is_running && (!is_hidden || waiting.loaded.faults.is_empty());
                 !is_running && bad.as_ref().is_none_or(|it| has_release_of(it, key))
@@ -179,6 +179,16 @@ impl Reconciler {
             restores,
         }))
     }
+}
+
+/// The object with a key, or the one that it was renamed to.
+fn successor<'a>(commit: &'a LoadedCommit, key: &ObjectKey) -> Option<&'a LoadedObject> {
+    commit.object(key).or_else(|| {
+        let mut objects = commit.objects.iter().map(AsRef::as_ref);
+        objects.find(|it: &&LoadedObject| {
+            it.desired.lifecycle.previous_key(&it.desired.key).as_ref() == Some(key)
+        })
+    })
 }
 
 /// Whether two valid commits declare the same objects, wherever their manifests are.

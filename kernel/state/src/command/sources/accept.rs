@@ -130,13 +130,13 @@ pub(crate) fn apply(
         true => Outcome::Restored,
         false => Outcome::Applied,
     };
-    let touched = staged.objects.iter().map(|it| &it.key).chain(removals());
-    let replaced =
-        Vec::from_iter(touched.map(|key| (key.clone(), state.objects.get(key).cloned())));
     let mut changes = Vec::new();
     for desired in &staged.objects {
         changes.extend(rename(state, context, &command.source, desired)?);
     }
+    let touched = staged.objects.iter().map(|it| &it.key).chain(removals());
+    let replaced =
+        Vec::from_iter(touched.map(|key| (key.clone(), state.objects.get(key).cloned())));
     let unfinished = command.unfinished.as_ref();
     let unfinished = unfinished.filter(|_| state.cluster_version >= 5);
     let widened = unfinished.map_or(0, |it| announced(it.widened));

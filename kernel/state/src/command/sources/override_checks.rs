@@ -25,12 +25,27 @@ pub(super) fn check_seen(command: &SetOverride, lifted: &Override) -> Result<(),
 }
 
 /// Checks that the revision behind a lifted pin has none of the releases that the pin rolled back.
-pub(super) fn check_unpin(record: &SourceRecord, now: WallTime) -> Result<(), Refusal> {
+pub(super) fn check_unpin(
+    record: &SourceRecord,
+    pinned: &Revision,
+    now: WallTime,
+) -> Result<(), Refusal> {
+    // The source has accepted nothing since the cluster began to record rollbacks.
+    let is_unrecorded = record.unfinished.is_none() && record.applied.as_ref() == Some(pinned);
+    let waiting = record.outlook.waiting.as_ref();
     if !record.rolled_back.iter().any(|it| it.is_under_pin) {
-        return Ok(());
+        if !is_unrecorded || waiting.is_none_or(|it| it.revision == *pinned) {
+            return Ok(());
+        }
+        let name = &record.name;
+        let message =
+            format!("{name} was pinned before the upgrade, so what that rolled back is unknown");
+        return Err(would_undo(
+            message,
+            "check the waiting revision with `kelson plan`",
+        ));
     }
     let (name, promoted) = (&record.name, record.promoted(now));
-    let waiting = record.outlook.waiting.as_ref();
     let Some(waiting) = waiting.filter(|it| promoted.is_none_or(|to| *to == it.revision)) else {
         let message = format!("{name} has not read the revision that unpinning would apply");
         return Err(would_undo(message, "run `kelson source fetch` and retry"));
@@ -51,11 +66,25 @@ pub(super) fn check_unpin(record: &SourceRecord, now: WallTime) -> Result<(), Re
 }
 
 /// Checks that a revision to pin has no release that its source has rolled back.
-pub(super) fn check_pin(state: &State, source: &str, revision: &Revision) -> Result<(), Refusal> {
+pub(super) fn check_pin(
+    state: &State,
+    record: &SourceRecord,
+    revision: &Revision,
+) -> Result<(), Refusal> {
     // A workload that is still rolled back stays so.
     let returns = |it: &&RolledBack| it.until.is_some() && it.cause != RollbackCause::Replaced;
-    match state.rolled_back_in(source, revision).find(returns) {
-        Some(release) => Err(contains(revision, source, release)),
+    let applied = state.rolled_back_in(&record.name, revision).find(returns);
+    // The history lacks a revision that was never applied.
+    let waiting = record
+        .outlook
+        .waiting
+        .as_ref()
+        .filter(|it| it.revision == *revision);
+    let mut known = record.rolled_back.iter().filter(returns);
+    match applied
+        .or_else(|| known.find(|it| waiting.is_some_and(|next| next.restores.contains(&it.object))))
+    {
+        Some(release) => Err(contains(revision, &record.name, release)),
         None => Ok(()),
     }
 }

@@ -153,6 +153,10 @@ pub(crate) fn apply(
             object.accept_ignored_field(accepted.into(), changed);
         }
     }
+    if let Some(source) = object.source.as_ref().filter(|_| object.by_hand.is_some()) {
+        // A manual repair proves nothing about the versions that are soaking.
+        state.update_soak(source, |soak| soak.pause(context.soak_clock()));
+    }
     let generation = object.generation;
     state.put_object(object);
     state.check_edited_route(&command.object)?;

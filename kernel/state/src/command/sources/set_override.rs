@@ -48,7 +48,7 @@ pub(crate) fn apply(
             }
             match order {
                 _ if command.anyway || !is_checked => {}
-                Order::Pin(_) => check_unpin(&record, context.wall)?,
+                Order::Pin(pinned) => check_unpin(&record, pinned, context.wall)?,
                 Order::Suspend(_) => protected = protected_changes(state, context.wall),
                 Order::Promote(_) | Order::Approve(_) => {}
             }
@@ -168,7 +168,7 @@ fn check(
             Err(refusal(Code::NoSuchObject, message, "see `kelson status`"))
         }
         Order::Promote(revision) => check_promotion(state, context, command, revision),
-        Order::Pin(revision) if !command.anyway => check_pin(state, source, revision),
+        Order::Pin(revision) if !command.anyway => check_pin(state, record, revision),
         Order::Suspend(None) | Order::Pin(_) | Order::Approve(_) => Ok(()),
     }
 }
@@ -204,7 +204,12 @@ fn check_promotion(
     if !is_automatic && !command.anyway {
         check_promoted(state, source, revision)?;
     }
-    let Some(soak) = command.soak else {
+    let declared = || state.declaration(source).and_then(|it| it.soak);
+    let soak = match is_automatic {
+        true => Some(declared().unwrap_or_default()),
+        false => command.soak,
+    };
+    let Some(soak) = soak else {
         return Ok(());
     };
     let versions = record.soak();

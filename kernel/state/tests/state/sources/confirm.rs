@@ -4,7 +4,9 @@ use kelson_model::object::Sync;
 use kelson_model::reason::HoldReason;
 use kelson_model::request::{Accept, Confirm, SourceReport};
 use kelson_model::source::{Held, SourceRecord};
+use kelson_model::time::WallTime;
 use kelson_state::command::Command;
+use kelson_state::report::status_report;
 
 use crate::support::world::{SOURCE, World, revision, service, spec};
 
@@ -254,4 +256,21 @@ fn a_held_deletion_is_remembered_until_it_is_confirmed_or_reverted() {
         }
         assert!(!is_held(&world));
     }
+}
+
+#[test]
+fn the_status_omits_a_hold_as_soon_as_it_is_confirmed() {
+    let mut world = held(1);
+    let holds = |world: &World| {
+        let status = status_report(&world.state, None, WallTime(0));
+        let source = status.source.unwrap();
+        (source.held.is_some(), source.holds.len())
+    };
+    assert_eq!(holds(&world), (true, 1));
+    world.done(Command::Confirm(Confirm {
+        source: SOURCE.to_owned(),
+        revision: revision(1).to_string(),
+        hold: String::new(),
+    }));
+    assert_eq!(holds(&world), (false, 0));
 }

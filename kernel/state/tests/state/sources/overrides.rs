@@ -12,7 +12,7 @@ use kelson_state::command::{CallFramework, Command};
 use kelson_state::{Entry, Reply, RequestOrigin};
 use serde_json::json;
 
-use crate::support::sources::{SHOP, accept, declaring, order, web, with_shop};
+use crate::support::sources::{SHOP, accept, declaring, order, shop_in, web, with_shop};
 use crate::support::world::{World, ns, revision, through_snapshot};
 
 const PROD: &str = "Environment/prod";
@@ -202,6 +202,12 @@ fn an_unpin_waits_for_a_revision_without_the_rolled_back_release() {
     foresee(&mut world, SHOP, waiting(vec![web("").key]));
     let refusal = world.refused(lift(&world, SHOP, false));
     assert!(refusal.message.ends_with("Service shop/web"), "{refusal}");
+    let tip = revision(99);
+    let mut unapplied = waiting(vec![web("").key]);
+    unapplied.waiting.as_mut().unwrap().revision = tip.clone();
+    foresee(&mut world, SHOP, unapplied);
+    let pin = Command::SetOverride(order(SHOP, Order::Pin(tip)));
+    assert_eq!(world.refused(pin).code, Code::WouldUndo);
     foresee(&mut world, SHOP, waiting(Vec::new()));
     world.done(lift(&world, SHOP, false));
 
@@ -283,4 +289,40 @@ fn an_environment_has_the_gates_of_its_source_unless_it_sets_its_own() {
     let own = world.state.declaration(PROD).unwrap();
     assert_eq!((own.windows.len(), own.apply), (0, source.apply));
     accept(&mut world, PROD, vec![web("v1")]);
+}
+
+#[test]
+fn a_pin_from_before_the_upgrade_is_lifted_only_on_request() {
+    let mut world = shop_in(World::at(4), json!({}));
+    accept(&mut world, SHOP, vec![web("v1")]);
+    let good = world.applied(SHOP).unwrap();
+    set(&mut world, SHOP, Order::Pin(good));
+    world.raise(5);
+    let waiting = Some(Box::new(WaitingRevision {
+        revision: revision(99),
+        by: None,
+        restores: Vec::new(),
+    }));
+    foresee(
+        &mut world,
+        SHOP,
+        Outlook {
+            waiting,
+            ..Outlook::default()
+        },
+    );
+    let refusal = world.refused(lift(&world, SHOP, false));
+    assert_eq!(refusal.code, Code::WouldUndo);
+    world.done(lift(&world, SHOP, true));
+}
+
+#[test]
+fn the_owner_of_an_ignored_count_still_sets_it_under_an_operators_suspension() {
+    let mut world = with_shop(json!({}));
+    let mut scaled = web("v1");
+    let ignore = json!([{"path": "/spec/instances", "owner": "alice"}]);
+    scaled.lifecycle.ignore = serde_json::from_value(ignore).unwrap();
+    accept(&mut world, SHOP, vec![scaled]);
+    set(&mut world, SHOP, Order::Suspend(None));
+    assert_eq!(by_team(&mut world, scale(3)), None);
 }

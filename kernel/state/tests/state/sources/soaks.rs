@@ -14,6 +14,7 @@ use kelson_state::command::Command;
 use kelson_state::report::next_promotion;
 use serde_json::json;
 
+use super::renames::moved;
 use crate::support::pipeline::{MINUTE, PROD, SOAK, STAGING, promotion, running};
 use crate::support::sources::{accept, declaring, order};
 use crate::support::world::{World, desired, install, service, spec, through_snapshot};
@@ -284,4 +285,50 @@ fn a_user_promotes_only_the_revision_that_staging_runs() {
     };
     let refusal = world.refused(Command::SetOverride(stale));
     assert_eq!(refusal.code, Code::StalePlan);
+}
+
+#[test]
+fn an_automatic_promotion_needs_the_declared_soak_whatever_it_asks_for() {
+    let mut world = World::pipeline();
+    let early = SetOverride {
+        automatic: Some(Automatic::Version),
+        ..order(PROD, Order::Promote(world.applied(STAGING).unwrap()))
+    };
+    let refusal = world.refused(Command::SetOverride(early));
+    assert_eq!(refusal.code, Code::OverrideRefused);
+}
+
+#[test]
+fn the_fix_of_a_rolled_back_workload_soaks_under_a_new_name() {
+    let mut world = World::pipeline();
+    world.release(vec![running("web", "v2")]);
+    world.done(undo("web", 2, 1));
+    let fix = world.release(vec![moved(&service("site"), "web", spec("v3", 1))]);
+    world.wait(SOAK.0);
+    assert_eq!(world.soaked(), Some(fix));
+}
+
+#[test]
+fn commits_with_more_changes_than_are_recorded_soak_unless_one_is_reverted() {
+    let mut world = World::pipeline();
+    let all =
+        |version: &str| Vec::from_iter((0..210).map(|it| running(&format!("s{it}"), version)));
+    let [_, second, _] = ["a", "b", "c"].map(|it| {
+        world.wait(10 * MINUTE);
+        world.release(all(it))
+    });
+    world.wait(50 * MINUTE);
+    assert_eq!(world.soaked(), Some(second.clone()));
+    world.release(vec![running("s209", "b")]);
+    world.wait(10 * MINUTE);
+    assert!(world.soaked() <= Some(second));
+}
+
+#[test]
+fn a_manual_edit_pauses_the_soak_during_a_rollout() {
+    let mut world = World::pipeline();
+    accept(&mut world, STAGING, vec![running("web", "v2")]);
+    world.set_by_hand(&service("api"), "/spec/run/command", json!("repaired"));
+    world.wait(SOAK.0);
+    assert_eq!(world.soaked(), None);
 }
