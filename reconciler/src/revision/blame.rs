@@ -4,8 +4,8 @@
 //! the cause. Otherwise a bisection renders commits to find those that changed the object's release
 //! or, if none did, anything else of it.
 //!
-//! *Caveats*: the search has a time limit, after which the remaining objects get no commits. So do
-//! those of a return to an earlier revision.
+//! *Caveats*: the search has a time limit, after which the remaining objects get no commits. A
+//! return to an earlier revision gets only the commit that made each release that it restores.
 
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
@@ -191,7 +191,29 @@ impl Renderer<'_> {
                 return Ok(found);
             }
         }
-        Ok(Vec::new())
+        self.origin(history, subject, tip)
+    }
+
+    /// The commit that made an object's release at `tip`, if a return to `tip` restores it.
+    fn origin(
+        &mut self,
+        history: &FileHistory<'_>,
+        subject: &Subject,
+        tip: &Revision,
+    ) -> Result<Vec<FileCommit>, SourceError> {
+        let before = subject.before.as_ref();
+        let before = before.filter(|it| self.git.commit(it).is_ok());
+        let mut differs = |new: &Revision, old: Option<&Revision>| -> Result<_, SourceError> {
+            let new = self.digest(Some(new), subject, Aspect::Release)?;
+            Ok(new != self.digest(old, subject, Aspect::Release)?)
+        };
+        if before.is_none() || history.is_late() || !differs(tip, before)? {
+            return Ok(Vec::new());
+        }
+        let mut found = history.bisect((tip, None), 1, &mut differs)?;
+        // Its author did not cause the return.
+        found.iter_mut().for_each(|it| it.depth = usize::MAX);
+        Ok(found)
     }
 
     /// Identifies an object at a commit or, if its file is invalid there, at the last valid one.
