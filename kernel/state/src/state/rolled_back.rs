@@ -138,8 +138,44 @@ impl State {
                 let is_back = |it: &RolledBack| it.object == *key && it.until.is_none();
                 self.update_rolled_back(source, |all| all.retain(|it| !is_back(it)));
             }
+            (Some(_), Some(_)) => self.track_repeated_undo(source, before, after),
             (Some(_) | None, _) => {}
         }
+    }
+
+    /// Records the undo of a release that an earlier rollback had restored, and forgets such a
+    /// record of the release that now runs.
+    fn track_repeated_undo(&mut self, source: &str, before: &Object, after: &Object) {
+        let (key, number) = (&after.key, before.release());
+        let Some(undone) = before.start_of(number) else {
+            return;
+        };
+        let [release, restored] = [&undone.spec, &after.spec].map(|it| self.release_of(key, it));
+        if after.rollback.is_none() || release == restored {
+            return;
+        }
+        let changes = self.applied_rows(source).filter_map(|row| {
+            let change = row.changes.iter().find(|it| it.object == *key)?;
+            Some((row.index, row.revision.clone()?, change.release))
+        });
+        let mut changes = changes.skip_while(|it| it.2 != number);
+        let range = changes.next().zip(changes.find(|it| it.2 != number));
+        drop(changes);
+        let rolled_back = range.map(|((from, revision, _), (end, by, _))| RolledBack {
+            object: key.clone(),
+            release: Some(release),
+            revision,
+            from,
+            until: Some((end, by)),
+            cause: RollbackCause::Workload,
+            is_under_pin: false,
+        });
+        self.update_rolled_back(source, |all| {
+            all.retain(|it| it.object != *key || it.release.as_ref() != Some(&restored));
+            rolled_back.into_iter().for_each(|it| insert(all, it));
+        });
+        self.end_soaks_with(before, &undone.spec);
+        self.withdraw_rolled_back(source);
     }
 
     /// The log entry and revision that introduced an object's release, or deleted it. Rows of the

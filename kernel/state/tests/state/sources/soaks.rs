@@ -236,6 +236,25 @@ fn a_release_that_returns_and_is_undone_ends_the_soak_of_its_first_version_too()
 }
 
 #[test]
+fn a_second_undo_ends_the_soak_of_the_release_that_the_first_restored() {
+    let mut world = World::pipeline();
+    let first = world.applied(STAGING);
+    let restored = world.release(vec![running("web", "v2")]);
+    world.wait(MINUTE);
+    world.release(vec![running("web", "v3")]);
+    world.done(undo("web", 3, 2));
+    world.done(undo("web", 4, 1));
+    world.release(vec![running("web", "v4")]);
+    world.wait(SOAK.0 - 1);
+    assert_eq!(world.soaked(), first);
+    let pin = order(STAGING, Order::Pin(restored));
+    assert_eq!(
+        world.refused(Command::SetOverride(pin)).code,
+        Code::WouldUndo
+    );
+}
+
+#[test]
 fn a_rollback_withdraws_a_promotion_that_is_not_applied_yet() {
     let mut world = World::pipeline();
     let first = world.applied(STAGING).unwrap();
