@@ -1,6 +1,7 @@
 //! Connects the kernel's `/v1/git` routes to the reconciler's repositories and planner.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use futures_util::stream::{self, StreamExt as _};
 use kelson_kernel::Kernel;
@@ -21,10 +22,13 @@ use kelson_reconciler::{
 };
 use kelson_reconciler_core::render::FileContents;
 use kelson_trust::Dialer;
+use tokio::time::{Instant, timeout_at};
 
 use crate::declared_sources::{declarations, remote_directories};
 use crate::validator::validate_spec;
 
+/// When a plan stops adding other sources, so that it is answered before the request times out.
+const RELATED_TIMEOUT: Duration = Duration::from_secs(70);
 const LOCAL_PLAN: &str = "run `kelson plan` in a clone of the repository";
 
 /// The repositories that a member can read.
@@ -100,6 +104,7 @@ impl GitPort for MemberRepositories {
 
     fn plan(&self, call: GitCall, revision: String, is_alone: bool) -> GitFuture<'_, RevisionPlan> {
         Box::pin(async move {
+            let deadline = Instant::now() + RELATED_TIMEOUT;
             let repository = self.open(&call).await?;
             let commit = repository
                 .resolve_verified(&revision)
@@ -114,11 +119,20 @@ impl GitPort for MemberRepositories {
             for (source, location) in related.into_iter().filter(|_| !is_alone) {
                 let (call, run) = (call.for_source(source), run.at(location));
                 let other = async { run.complete(&call, run.draft(&call, None).await?).await };
-                let other = other.await.map(|(report, more)| {
-                    texts.extend(more);
-                    report
-                });
-                report.include(&call.source, other.map_err(|error| error.to_string()));
+                let is_in_time = Instant::now() < deadline;
+                let other = match is_in_time {
+                    true => timeout_at(deadline, other).await.ok(),
+                    false => None,
+                };
+                let other = match other {
+                    Some(Ok((report, more))) => {
+                        texts.extend(more);
+                        Ok(report)
+                    }
+                    Some(Err(error)) => Err(error.to_string()),
+                    None => Err(format!("the request has taken {RELATED_TIMEOUT:?}")),
+                };
+                report.include(&call.source, other);
             }
             call.compute(move || revision_plan(report, &texts, commit))
                 .await
