@@ -25,6 +25,8 @@ pub enum Lineage {
     FastForward,
     /// It is an ancestor, in a repository that may be a lagging replica.
     Behind,
+    /// It is pinned, and precedes what was applied before.
+    Rollback,
     /// History was rewritten.
     Rewritten,
 }
@@ -76,7 +78,7 @@ pub fn plan_revision(
     // Confirmations apply only to the observed revision.
     let is_observed = record.observed.as_ref() == revision;
     let is_rewritten = match inputs.lineage {
-        Lineage::FastForward => false,
+        Lineage::FastForward | Lineage::Rollback => false,
         Lineage::Behind => true,
         Lineage::Rewritten => mirror.force_push(&record.name) == ForcePush::Hold,
     };
@@ -106,6 +108,7 @@ pub fn plan_revision(
             is_manual: spec.approve == ApprovalMode::Manual && !is_pinned,
             components: &components,
             closed: closed.as_ref().map(|closed| closed.message.as_str()),
+            skips_hooks: inputs.lineage == Lineage::Rollback,
             is_behind: inputs.lineage == Lineage::Behind,
             is_reselected: record.pin(now).is_some() && mirror.has_new_selection(record),
             baseline: inputs.baseline,

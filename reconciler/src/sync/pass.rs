@@ -5,6 +5,7 @@ mod baseline;
 mod drift_correction;
 mod outlook;
 mod reporting;
+mod rollback;
 
 use std::sync::Arc;
 
@@ -353,6 +354,9 @@ impl Reconciler {
         self.has_transient_error = desired.has_transient_error;
         self.scan_drift(record, now).await?;
         let lineage = match target.overrides_tip {
+            true if record.pinned(now).is_some() => {
+                rollback::lineage(&self.git, revision, record, &self.mirror).await?
+            }
             true => Lineage::FastForward,
             false => self.lineage(revision, record).await?,
         };

@@ -59,6 +59,9 @@ pub struct SourceControls<'a> {
     /// The earlier revisions whose objects later waves wait for. `None` if a release is in progress
     /// and they are unknown, so that waves wait for every object.
     pub unfinished: Option<&'a [Revision]>,
+    /// Whether hooks stay as they are and block nothing, as in a rollback: an old migration may
+    /// refuse the newer schema.
+    pub skips_hooks: bool,
     /// Whether an error blocks the whole revision.
     pub is_atomic: bool,
     /// Whether manual approval or windows hold changes that lack consent.

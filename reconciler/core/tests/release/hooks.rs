@@ -170,3 +170,25 @@ fn neither_its_adoption_nor_another_lifecycle_runs_a_hook() {
     assert_eq!(world.finish(), NOTHING);
     assert_eq!(world.live("migrate").lifecycle.wave, -1);
 }
+
+#[test]
+fn a_pinned_rollback_neither_runs_nor_waits_for_hooks() {
+    let all = |v| {
+        [
+            ("migrate", "hook: before", v),
+            ("web", "", v),
+            ("ui", "wave: 1", v),
+        ]
+    };
+    let mut world = World::of(&all(1));
+    world.commit(&all(2));
+    world.finish();
+    world.live("migrate").health = Health::Degraded;
+    world.commit(&all(1));
+    world.terms.skips_hooks = true;
+    assert_eq!(world.finish(), ["web", "ui"]);
+    assert_eq!(world.plan().sync(&world.loaded), Sync::Synced);
+    world.terms.skips_hooks = false;
+    world.commit(&all(3));
+    assert_eq!(world.finish(), ["migrate", "web", "ui"]);
+}

@@ -195,6 +195,13 @@ impl<'a> ReleaseGraph<'a> {
                 node.is_in_release = is_in_release(live, context);
             }
         }
+        if context.controls.skips_hooks {
+            for key in compared.hooks.iter().chain(loaded.invalid_hooks.keys()) {
+                if let Some(node) = graph.get_mut(key) {
+                    node.state = ObjectState::Current(Health::Healthy);
+                }
+            }
+        }
         for (key, delay) in &loaded.delayed {
             if let Some(node) = graph.get_mut(key).filter(|it| it.state.is_pending()) {
                 node.delay = Some(&delay.message);

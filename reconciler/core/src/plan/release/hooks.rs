@@ -93,6 +93,11 @@ pub(super) fn add_steps<'a>(
     })
 }
 
+/// Leaves the hooks as they are. Applying one would run it.
+pub(super) fn remove_steps(plan: &mut Plan, compared: &Comparison) {
+    plan.steps.retain(|it| !compared.hooks.contains(&it.object));
+}
+
 /// Whether a step changes fields, and only ones under these pointers.
 fn changes_only(step: &Step, within: &[&str]) -> bool {
     let is_within = |path: &str| within.iter().any(|it| path.starts_with(*it));

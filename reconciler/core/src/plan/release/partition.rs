@@ -48,8 +48,13 @@ pub fn release(
     {
         return plan;
     }
-    plan.stands_by = hooks::has_failure_hook(loaded, compared);
-    let due = hooks::add_steps(&mut plan, loaded, compared, context);
+    let mut due = None;
+    if context.controls.skips_hooks {
+        hooks::remove_steps(&mut plan, compared);
+    } else {
+        plan.stands_by = hooks::has_failure_hook(loaded, compared);
+        due = hooks::add_steps(&mut plan, loaded, compared, context);
+    }
     if plan.has_changes() {
         defer_steps(&mut plan, &switches, missing, loaded, compared, context);
     }
