@@ -194,3 +194,14 @@ fn a_new_framework_precedes_a_hook_if_an_earlier_wave_has_its_kind() {
             .contains("Queue default/orders (wave -1)")
     );
 }
+
+#[test]
+fn a_rolled_back_server_gets_the_rule_as_a_change_of_its_manifest() {
+    let mut world = released(&[db(1, "")]);
+    world.live("db").quarantined = true;
+    let hook = workload("Job", "migrate", HOOK);
+    commit(&mut world, &[db(2, "{workload: Job/migrate}"), hook]);
+    assert!(world.live("db").written.is_some());
+    assert_eq!(world.pass(), ["migrate", "db"]);
+    assert_eq!(world.live("db").written, None);
+}

@@ -54,6 +54,11 @@ pub(super) fn widened(
 ) -> Option<DesiredObject> {
     let key = &wanted.key;
     let mut object = match live {
+        // The kernel applies a change to the restored release only if it counts as rewritten.
+        Some(live) if live.quarantined => DesiredObject {
+            written: None,
+            ..live.as_accepted()
+        },
         // Staging clears manual changes, so those that are only reported are carried over.
         Some(live) if live.lifecycle.drift == DriftPolicy::Report => DesiredObject {
             spec: live.spec.clone(),
