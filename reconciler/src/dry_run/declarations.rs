@@ -13,6 +13,7 @@ use kelson_reconciler_core::observed::ObservedObject;
 use kelson_reconciler_core::plan::{Plan, SkipReason, StepKind, is_owned_by};
 use kelson_reconciler_core::render::summary;
 
+use super::namespace_scope::NamespaceScope;
 use super::planner::{Draft, Planner};
 use super::source_name::resolve_source;
 use crate::dry_run::framework_changes::PredictedSource;
@@ -76,12 +77,8 @@ impl Planner<'_> {
     pub fn related_sources(&self, draft: &Draft) -> Vec<(String, ManifestLocation)> {
         let own = &draft.record;
         let existing = self.live.sources().filter(|it| {
-            let is_visible = |_| {
-                self.live
-                    .objects()
-                    .values()
-                    .any(|row| is_owned_by(row, &it.name))
-            };
+            // A namespace's plan cannot read the declarations of other sources.
+            let is_visible = |scope: &NamespaceScope| scope.hidden_declaration(&it.name).is_none();
             it.name != own.name && self.shares_commits(own, it) && self.scope.is_none_or(is_visible)
         });
         let mut names = BTreeSet::from_iter(existing.map(|it| it.name.clone()));

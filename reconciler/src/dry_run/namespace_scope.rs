@@ -36,7 +36,7 @@ impl NamespaceScope {
     }
 
     /// The object that declares a source, if the caller cannot read it.
-    fn hidden_declaration(&self, source: &str) -> Option<ObjectKey> {
+    pub(super) fn hidden_declaration(&self, source: &str) -> Option<ObjectKey> {
         declared::source_key(source).filter(|key| !self.has(key))
     }
 

@@ -63,15 +63,15 @@ impl PlanReport {
     }
 
     /// Adds the plan of [another source](Planner::related_sources) if it has anything to show, or
-    /// warns that there is none. The diagnostics of a shared base appear once.
+    /// an error if there is none. The diagnostics of a shared base appear once.
     pub fn include(&mut self, source: &str, plan: Result<Self, String>) {
         let mut plan = match plan {
             Ok(plan) => plan,
             Err(why) => {
                 let message = format!("{source} gets this commit, but cannot be planned: {why}");
                 let hint = format!("see `kelson plan --source {source}`");
-                let warning = Fault::for_file(Code::SuspiciousValue, "", message, hint);
-                return self.warnings.push(warning);
+                let error = Fault::for_file(Code::UnreadableRevision, "", message, hint);
+                return self.errors.push(error);
             }
         };
         let is_new = |fault: &Fault| {
