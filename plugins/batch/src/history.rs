@@ -67,7 +67,17 @@ impl RunRecord {
 impl History {
     pub(crate) fn write(mut self, max: u32, work: &mut Work<'_, '_>) {
         let max = usize::try_from(max).unwrap_or(usize::MAX);
-        self.items.drain(..self.items.len().saturating_sub(max));
+        // The newest failures keep up to half of the places, however many runs follow them.
+        let failures = self.items.iter().filter(|it| it.state == "failed").count();
+        let mut unprotected = failures.saturating_sub(max / 2);
+        let mut surplus = self.items.len().saturating_sub(max);
+        self.items.retain(|record| {
+            let is_failure = record.state == "failed";
+            let is_dropped = surplus > 0 && (!is_failure || unprotected > 0);
+            surplus -= usize::from(is_dropped);
+            unprotected -= usize::from(is_dropped && is_failure);
+            !is_dropped
+        });
         work.keep(HISTORY, &self);
     }
 

@@ -308,3 +308,18 @@ fn each_listed_run_names_a_retained_task_that_explains_it() {
         assert!(runs.eq((1..=8).map(Some)));
     });
 }
+
+#[test]
+fn successful_runs_do_not_push_the_last_failures_out_of_the_history() {
+    each_way(1, |world| {
+        hourly(world, json!({"retries": 0, "history": 4}));
+        for code in [3, 3, 3, 0, 0, 0, 0, 0] {
+            world.wait(3601);
+            world.exit(CRON, 0, code);
+        }
+        assert_eq!(
+            world.history(CRON),
+            ["failed", "failed", "succeeded", "succeeded"]
+        );
+    });
+}
