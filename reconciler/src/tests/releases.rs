@@ -293,3 +293,37 @@ async fn a_refused_rename_blocks_a_whole_revision_that_has_a_hook() {
     assert_eq!(told.len(), 1);
     assert!(told[0].code == Code::VolumeOwned && told[0].file.is_empty());
 }
+
+#[tokio::test]
+async fn a_pin_runs_hooks_unless_it_goes_back() {
+    let mut it = with_alarm().await;
+    let hook = |version| {
+        let text = manifest("migrate", version, ", lifecycle: {hook: before}");
+        ("migrate.yaml", text.replace("kind: Service", "kind: Job"))
+    };
+    let mut commits = Vec::new();
+    for version in 2..=3 {
+        commits.push(
+            it.stand
+                .commit(&[hook(version), ("web.yaml", service("web", version))]),
+        );
+        it.after(0).await;
+    }
+    commits.push(it.stand.commit(&[hook(4), ("web.yaml", service("web", 4))]));
+    for (commit, web, migrate) in [(commits.first(), 2, 3), (commits.last(), 4, 4)] {
+        let pin = Override {
+            order: Order::Pin(commit.unwrap().clone()),
+            by: Principal::reconciler(),
+            reason: String::new(),
+            at: it.now,
+            lasts: None,
+            by_team: false,
+        };
+        it.stand
+            .kernel
+            .change(|state| state.source.overrides = vec![pin]);
+        it.restart();
+        it.after(0).await;
+        assert!(it.has("web", web) && it.has("migrate", migrate), "{web}");
+    }
+}
