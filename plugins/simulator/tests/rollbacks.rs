@@ -2,10 +2,12 @@
 #![expect(clippy::unwrap_used, clippy::indexing_slicing, reason = "tests")]
 
 use kelson_model::object::RolloutState;
+use kelson_model::principal::Principal;
 use kelson_model::quantity::Millis;
 use kelson_model::request::Request;
 use kelson_model::rollback::UndoRollout;
 use kelson_simulator::object;
+use kelson_state::Reply;
 use kelson_state::lifecycle::rollback::{UndoTarget, plan_undo};
 use serde_json::{Value, json};
 
@@ -40,7 +42,9 @@ pub(crate) fn roll_back(world: &mut World, name: &str, to: UndoTarget) {
         release: plan.release,
         anyway: false,
     };
-    world.cluster.request(Request::UndoRollout(undo)).unwrap();
+    let (user, request) = (Principal::new("ada", "cli"), Request::UndoRollout(undo));
+    let reply = world.cluster.apply_as(user, request.into());
+    assert!(matches!(reply, Reply::Done { .. }), "{reply:?}");
     world.go();
 }
 

@@ -47,6 +47,10 @@ const STARTED_WITH: [&str; 16] = [
     "volumes",
 ];
 
+/// The template fields that decide where and within which bounds a program runs, but not what it
+/// does.
+const BOUNDS: [&str; 5] = ["limits", "placement", "resources", "stop", "unreachable"];
+
 /// A commit that changed an object. Its author comes from git and is not verified.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
@@ -145,17 +149,42 @@ impl TemplateReader<'_> {
                 && self.release_digest(one) == self.release_digest(other)
     }
 
+    /// Whether their releases differ at most in resources, limits, placement and how tasks stop.
+    pub fn has_same_programs(&self, one: &Spec, other: &Spec) -> bool {
+        if self.version < RELEASES_SINCE {
+            return one == other;
+        }
+        let (mut bounded, from) = (one.value(), other.value());
+        for place in self.kind.iter().flat_map(|it| &it.templates) {
+            for field in BOUNDS {
+                copy(&mut bounded, &from, &steps(&format!("{place}/{field}")));
+            }
+        }
+        self.is_same_release(&bounded.into(), other)
+    }
+
+    /// Like [`Self::restore`], but keeps changed resources, limits, placement and stop settings
+    /// too, which makes a new release of the target's programs.
+    pub fn restore_programs(&self, target: &Spec, base: &Spec, current: &Spec) -> Spec {
+        self.merge([target, base, current], &BOUNDS)
+    }
+
     /// Returns to the release of `target` from that of `current`, which began as `base`.
     ///
     /// It undoes everything that came with that release, because fields such as a plan or a gate
     /// can refer to its tasks. It keeps the changes from `base` to `current`, and the current
     /// counts, secrets, volume sizes and backups.
     pub fn restore(&self, target: &Spec, base: &Spec, current: &Spec) -> Spec {
+        self.merge([target, base, current], &[])
+    }
+
+    /// Of the target's release, only the template fields in `merged` can change.
+    fn merge(&self, [target, base, current]: [&Spec; 3], merged: &[&str]) -> Spec {
         if self.version < RELEASES_SINCE {
             return target.clone();
         }
         let (target, current) = (target.value(), current.value());
-        let frozen = [&target, &current].map(|it| self.release_fields(it));
+        let frozen = [&target, &current].map(|it| self.release_fields(it, merged));
         let merge = Merge {
             frozen: frozen.into_iter().flatten().collect(),
         };
@@ -221,8 +250,9 @@ impl TemplateReader<'_> {
         patterns.flat_map(|it| expand(spec, it)).collect()
     }
 
-    /// The JSON pointers of the fields that belong to a specification's release.
-    fn release_fields(&self, spec: &Value) -> Vec<String> {
+    /// The JSON pointers of the fields that belong to a specification's release, apart from those
+    /// below the template fields in `except`.
+    fn release_fields(&self, spec: &Value, except: &[&str]) -> Vec<String> {
         let mut pointers = self.own_release_fields(spec);
         for place in self.pointers(spec) {
             let is_kinds_own = |name: &str| {
@@ -230,6 +260,7 @@ impl TemplateReader<'_> {
                 fields.any(|it| it.path == name && self.is_shadowed(it, &place))
             };
             let fields = STARTED_WITH.into_iter().filter(|it| !is_kinds_own(it));
+            let fields = fields.filter(|it| !except.iter().any(|name| it.starts_with(name)));
             pointers.extend(fields.map(|it| format!("{place}/{it}")));
         }
         pointers

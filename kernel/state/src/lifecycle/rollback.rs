@@ -127,6 +127,14 @@ pub(crate) fn checked_target<'a>(
     if has_releases {
         let release = target.release();
         target = object.restore_point(release).unwrap_or(target);
+        let is_explicit = matches!(to, UndoTarget::Generation(_));
+        let newest = object.history.last().map(|it| it.release());
+        if !is_explicit && release == object.release() && newest != Some(release) {
+            return Err(refused(
+                &format!("it was already rolled back to release {release} automatically"),
+                "`--to` selects an earlier release",
+            ));
+        }
         let is_active = object.history.last().is_some_and(|it| {
             it.release() == release
                 && it.restarts() == object.restarts_after_restore(target, reader)

@@ -63,7 +63,11 @@ impl Object {
     /// The specification that a return to a generation's release accepts.
     pub fn restored_spec(&self, target: &Generation, reader: TemplateReader<'_>) -> Spec {
         let (accepted, in_git) = (self.accepted_spec(), self.spec_in_git());
-        let spec = match reader.is_same_release(&target.spec, in_git) {
+        // Git may have changed the resources of the rolled-back release since.
+        let is_retry = reader.has_same_programs(&target.spec, in_git)
+            && !reader.has_same_programs(accepted, in_git)
+            && self.is_rolled_back(target.release());
+        let spec = match is_retry || reader.is_same_release(&target.spec, in_git) {
             true => in_git.clone(),
             false => reader.restore(&target.spec, self.base(reader), accepted),
         };
@@ -134,6 +138,9 @@ impl Object {
 
     /// The specification to activate for a manifest. A new release ends a rollback, and any other
     /// change applies to the restored release. New defaults are not a change.
+    ///
+    /// More resources may be what a release lacked to become healthy, so they end an automatic
+    /// rollback. They do not fix the programs that a user has rejected.
     pub(crate) fn spec_for(&mut self, desired: &DesiredObject, reader: TemplateReader<'_>) -> Spec {
         let with_ignored = |kept: &Spec| desired.lifecycle.preserve_ignored(&desired.spec, kept);
         let accepted = self.accepted_spec().clone();
@@ -141,15 +148,22 @@ impl Object {
             return with_ignored(&accepted);
         };
         let (before, after) = (&rollback.rejected, with_ignored(&rollback.rejected));
+        let tracked = with_ignored(&accepted);
         let spec = if self.is_as_written(desired) || after == *before {
             accepted
-        } else if reader.is_same_release(before, &after)
-            && !reader.is_same_release(&accepted, &with_ignored(&accepted))
-        {
-            let spec = reader.restore(&accepted, before, &after);
-            desired.lifecycle.preserve_ignored(&spec, &accepted)
         } else {
-            return with_ignored(&accepted);
+            let spec = if reader.is_same_release(before, &after) {
+                reader.restore(&accepted, before, &after)
+            } else if !rollback.status.is_automatic() && reader.has_same_programs(before, &after) {
+                reader.restore_programs(&accepted, before, &after)
+            } else {
+                return tracked;
+            };
+            let spec = desired.lifecycle.preserve_ignored(&spec, &accepted);
+            if reader.is_same_release(&spec, &tracked) {
+                return tracked;
+            }
+            spec
         };
         self.rollback = Some(Arc::new(Rollback {
             rejected: desired.spec.clone(),

@@ -6,6 +6,7 @@ use kelson_model::object::{DesiredObject, Health, ObjectKey};
 use kelson_model::release::{CommitRef, ReleaseState};
 use kelson_model::rollback::UndoRollout;
 use kelson_scheduler_api::Op;
+use kelson_state::Reply;
 use kelson_state::command::Command;
 use kelson_state::lifecycle::rollback::{UndoTarget, plan_undo};
 use kelson_state::report::{object_status, with_blamed_release};
@@ -66,7 +67,8 @@ fn request(world: &World, to: UndoTarget) -> UndoRollout {
 }
 
 fn undo(world: &mut World, to: UndoTarget) {
-    world.done(Command::UndoRollout(request(world, to)));
+    let reply = world.as_person("alice", Command::UndoRollout(request(world, to)));
+    assert!(matches!(reply, Reply::Done { .. }), "{reply:?}");
 }
 
 /// The specification that new tasks run.
@@ -268,4 +270,41 @@ fn a_release_keeps_its_commits_through_scaling_and_an_undo() {
     assert_eq!((&bad.previous, &bad.revision), (&applied[0], &applied[1]));
     assert_eq!(object.release_ref().unwrap().commit, Some(revision(101)));
     assert!(with_blamed_release(&object, "it fails").ends_with("by Bo)"));
+}
+
+#[test]
+fn new_resources_apply_to_an_undone_release_and_retry_a_failed_one() {
+    let with_cpus = |command, cpus: &str| {
+        let mut spec = version(command, 1, "a");
+        spec["resources"]["cpus"] = json!(cpus);
+        spec
+    };
+    for (is_automatic, expected) in [(false, "good"), (true, "bad")] {
+        let mut world = World::new();
+        deploy(&mut world, "good", 1, "a");
+        commit(&mut world, "bad", 1, "a");
+        if is_automatic {
+            settle(&mut world, false);
+            assert!(plan_undo(&world.state, &world.object(&web()), UndoTarget::Previous).is_err());
+        } else {
+            undo(&mut world, UndoTarget::Stable);
+        }
+        world.serve(&web(), with_cpus("bad", "3"));
+        assert_eq!(running(&world), with_cpus(expected, "3"));
+        if !is_automatic {
+            let mut redo = request(&world, UndoTarget::Generation(2));
+            redo.anyway = true;
+            world.done(Command::UndoRollout(redo));
+            assert_eq!(running(&world), with_cpus("bad", "3"));
+        }
+        assert_eq!(world.object(&web()).rollback, None);
+    }
+    // If the resources were the undone release, new ones end the rollback.
+    let mut world = World::new();
+    deploy(&mut world, "a", 1, "a");
+    world.serve(&web(), with_cpus("a", "2"));
+    undo(&mut world, UndoTarget::Stable);
+    world.serve(&web(), with_cpus("a", "3"));
+    assert_eq!(running(&world), with_cpus("a", "3"));
+    assert_eq!(world.object(&web()).rollback, None);
 }
