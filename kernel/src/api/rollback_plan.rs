@@ -28,6 +28,8 @@ struct Deployment<'a> {
     refusal: Option<&'a str>,
     /// Whether it was returned to. The changes of that rollback are not its own.
     is_restored: bool,
+    /// Whether it was ever fully released and healthy.
+    was_healthy: bool,
 }
 
 /// Replays rows, oldest first. Returning to a revision discards the later ones.
@@ -51,6 +53,7 @@ fn deployments<'a>(rows: impl Iterator<Item = &'a Happening>) -> Vec<Deployment<
                     failure: None,
                     refusal: None,
                     is_restored: false,
+                    was_healthy: false,
                 }),
             }
         }
@@ -59,6 +62,7 @@ fn deployments<'a>(rows: impl Iterator<Item = &'a Happening>) -> Vec<Deployment<
             continue;
         };
         top.is_restored |= has_returned;
+        top.was_healthy |= row.outcome == Outcome::Healthy;
         if row.outcome == Outcome::Applied && !top.is_restored {
             top.changes.extend(&row.changes);
             top.omitted += row.more;
@@ -180,8 +184,28 @@ pub(super) fn plan(state: &State, source: &str) -> Option<WithWarnings<RollbackT
         .rposition(does_more_than_scale)
         .filter(|it| *it > 0);
     let position = position.or_else(|| stack.iter().rposition(|it| !it.changes.is_empty()))?;
-    let (earlier, last) = (stack.get(..position)?, stack.get(position)?);
-    let target = newest_working(state, earlier, last).or(position.checked_sub(1))?;
+    let last = stack.get(position)?;
+    // A hook or a wave may have delayed the change, so that earlier revisions contain it too.
+    let has_change = |it: &Deployment<'_>| {
+        let mut commits = last.changes.iter().filter_map(|it| it.commit.as_ref());
+        commits.any(|commit| commit.revision == *it.revision)
+    };
+    let is_hook = |it: &&Change| {
+        let object = state.objects.get(&it.object);
+        object.is_some_and(|it| it.lifecycle.hook.is_some())
+    };
+    let has_only_run_hooks = |it: &&Deployment<'_>| {
+        !it.was_healthy && !it.changes.is_empty() && it.changes.iter().all(is_hook)
+    };
+    let earlier = stack.get(..position)?;
+    let start = position - earlier.iter().rev().take_while(has_only_run_hooks).count();
+    let start = earlier
+        .iter()
+        .take(start)
+        .position(has_change)
+        .unwrap_or(start);
+    let start = if start > 0 { start } else { position };
+    let target = newest_working(state, stack.get(..start)?, last).or(start.checked_sub(1))?;
     let undone = stack.get(target + 1..)?;
     let mut by_object: BTreeMap<&ObjectKey, Vec<&Change>> = BTreeMap::new();
     for change in undone.iter().flat_map(|it| &it.changes) {
@@ -192,10 +216,15 @@ pub(super) fn plan(state: &State, source: &str) -> Option<WithWarnings<RollbackT
         .filter_map(|it| reverse(state, source, it, last))
         .collect();
     let omitted = undone.iter().map(|it| it.omitted).sum();
-    let warnings = changes
+    let ended = changes
         .iter()
-        .filter_map(|it| ended_undo(state.objects.get(&it.object)?, by_object.get(&it.object)?))
-        .collect();
+        .filter_map(|it| ended_undo(state.objects.get(&it.object)?, by_object.get(&it.object)?));
+    let scalings = stack.get(position + 1..)?.iter().flat_map(|it| &it.changes);
+    let scaled = BTreeSet::from_iter(scalings.map(|it| &it.object));
+    let rescaled = scaled.into_iter().map(|key| {
+        format!("this also undoes the later scaling of {key}; `kelson rollout undo` keeps counts")
+    });
+    let warnings = ended.chain(rescaled).collect();
     let plan = RollbackTarget {
         revision: Some(stack.get(target)?.revision.clone()),
         undoes: Some(last.revision.clone()),
@@ -276,6 +305,7 @@ mod tests {
 
     /// The target for a history, oldest first. `1+` changes web, `1*` creates it, `1o` changes
     /// another object and `1=` nothing. `1h` is healthy; at `1d` web is degraded, at `1x` another.
+    /// `3<` changes web with the commit 2.
     fn target(events: &str) -> Option<String> {
         let row = |word: &str| {
             let (digit, what) = word.split_at(1);
@@ -287,12 +317,15 @@ mod tests {
             let name = if "ox".contains(what) { "web2" } else { "web" };
             let object = json!({"kind": "Service", "namespace": "a", "name": name});
             let operation = if what == "*" { "created" } else { "changed" };
-            let change = json!({"object": object, "operation": operation, "generation": 1});
+            let commit = (what == "<").then(|| json!({"revision": "2".repeat(40), "author": "a"}));
+            let change = json!({
+                "object": object, "operation": operation, "generation": 1, "commit": commit,
+            });
             let row = json!({
                 "number": 1, "index": 1, "at": "2020-01-01T00:00:00Z", "source": "dev", "more": 0,
                 "by": {"actor": "a", "via": "git"}, "revision": digit.repeat(40),
                 "message": format!("Service a/{name} is Degraded"), "outcome": outcome,
-                "changes": Vec::from_iter("+*o".contains(what).then_some(change)),
+                "changes": Vec::from_iter("+*o<".contains(what).then_some(change)),
             });
             Arc::new(serde_json::from_value::<Happening>(row).unwrap())
         };
@@ -309,6 +342,11 @@ mod tests {
                 .take(1)
                 .collect(),
         )
+    }
+
+    #[test]
+    fn a_rollback_returns_to_before_the_commit_of_a_delayed_change() {
+        assert_eq!(target("1+ 1h 2o 3<").as_deref(), Some("1"));
     }
 
     #[test]
