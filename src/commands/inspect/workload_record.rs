@@ -10,14 +10,9 @@ use crate::output::{Cell, Palette, Table, Tint, age, now, sanitize};
 pub(crate) fn releases_table(releases: &[ReleaseView], palette: Palette) -> String {
     let mut table = Table::new(["RELEASE", "STATE", "AGE", "BY", "COMMITS"]);
     for release in releases.iter().rev() {
-        let earlier = release.commits.iter().skip(1).map(|it| &it.revision);
-        let commits = Vec::from_iter(
-            release
-                .commit()
-                .into_iter()
-                .chain(earlier)
-                .map(|it| it.short()),
-        );
+        let commits = Vec::from_iter(release.commits.iter().map(|it| it.revision.short()));
+        let unknown = release.revision.as_ref().filter(|_| commits.is_empty());
+        let by = release.by.as_ref().filter(|_| unknown.is_none());
         table.push([
             Cell::plain(release.number.to_string()),
             match release.state {
@@ -27,8 +22,10 @@ pub(crate) fn releases_table(releases: &[ReleaseView], palette: Palette) -> Stri
                 ReleaseState::RolledBack => Cell::new("rolled back", Tint::Bad),
             },
             Cell::optional(release.at.as_ref().map(|it| age(it, now()))),
-            Cell::optional(release.by.as_ref().map(|it| it.actor.as_str())),
-            Cell::optional((!commits.is_empty()).then(|| commits.join(" "))),
+            Cell::optional(by.map(|it| it.actor.as_str())),
+            Cell::plain(unknown.map_or(commits.join(" "), |it| {
+                format!("unknown, up to {}", it.short())
+            })),
         ]);
     }
     table.render(palette)
@@ -37,6 +34,7 @@ pub(crate) fn releases_table(releases: &[ReleaseView], palette: Palette) -> Stri
 /// A release with its commit and author: `release 4 (1a2b3c4 by Ada)`.
 pub(crate) fn describe_release(release: &ReleaseView) -> String {
     let origin = match (release.commit(), &release.by) {
+        (Some(revision), _) if release.commits.is_empty() => format!(" (at {})", revision.short()),
         (Some(commit), Some(by)) => format!(" ({} by {})", commit.short(), by.actor),
         (None, Some(by)) => format!(" (by {})", by.actor),
         (_, None) => String::new(),

@@ -1,5 +1,6 @@
 import { Link } from "wouter";
 import type { Schemas } from "@/api/client";
+import { RevisionLink } from "@/components/links";
 import { Revision } from "@/pages/gitops/Revision";
 import { scoped, useIsClusterReader } from "@/shell/useNamespace";
 
@@ -12,10 +13,14 @@ interface Props {
 export function ReleaseCommits({ source, release: { commits, revision, previous } }: Props) {
   const readsRepository = useIsClusterReader();
   if (!revision) return <span className="muted">–</span>;
-  const shown = commits.length > 0 ? commits : [{ revision, author: undefined }];
   return (
     <>
-      {shown.map((commit) => (
+      {commits.length === 0 && (
+        <div>
+          Unknown, up to <RevisionLink source={source} revision={revision} />
+        </div>
+      )}
+      {commits.map((commit) => (
         <div key={commit.revision}>
           <Revision source={source} revision={commit.revision} author={commit.author} />
         </div>
