@@ -199,6 +199,20 @@ fn only_a_healthy_revision_is_promoted_by_itself_after_its_soak_or_by_a_tag() {
     for line in ["suspend web --env prod --reason x", "resume web --env prod"] {
         assert!(ok(line).contains("only after `kelson promote`"), "{line}");
     }
+    // A pin of the source whose repository they read stops its environments too.
+    ok(&format!("pin {mended} --source dev --reason freeze"));
+    let frozen = commit(service("web").instances(0).text("frozen"));
+    let is_held = || {
+        let status = ok("status -A");
+        Ok(match status.contains("held SourcePinned") {
+            true => Look::Found(()),
+            false => Look::NotYet(status),
+        })
+    };
+    wait_for("staging is held", DEADLINE, is_held).unwrap();
+    assert!(!ok("get web -n staging -o json").contains("frozen"));
+    ok("unpin --source dev");
+    comes_to(&cluster, "Environment/prod", &frozen, "Healthy");
     let reporting = service("web")
         .instances(0)
         .text("reports")

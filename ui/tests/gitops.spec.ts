@@ -123,7 +123,9 @@ test("a source is rolled back, unpinned, suspended and confirmed @slow", async (
   await button(dialog, "Unpin").click();
   await expect(dialog.getByRole("alert").last()).toContainText("another incident");
   await button(dialog, "Cancel").click();
-  await expect(page.getByRole("row", { name: "Pinned to" })).toContainText("another incident");
+  await expect(page.getByRole("table", { name: "Active overrides" })).toContainText(
+    "another incident",
+  );
   await button(page, "Unpin").click();
   await expect(dialog).toContainText('"v1""v2"');
   await button(dialog, "Unpin").click();

@@ -410,6 +410,11 @@ impl Mirror {
         declared::effective_spec(source, |key| self.find(key)).unwrap_or_default()
     }
 
+    /// The source whose repository an Environment reads.
+    pub(crate) fn parent(&self, source: &str) -> Option<&SourceRecord> {
+        self.source(&declared::parent_of(source, |key| self.find(key))?)
+    }
+
     /// The override that suspends a whole source, with the name of the source that it is set on.
     pub fn suspension<'a>(
         &'a self,
@@ -419,7 +424,7 @@ impl Mirror {
         if let Some(own) = record.suspension(None, now) {
             return Some((&record.name, own));
         }
-        let parent = self.source(&declared::parent_of(&record.name, |key| self.find(key))?)?;
+        let parent = self.parent(&record.name)?;
         Some((&parent.name, record.inherited_suspension(parent, now)?))
     }
 

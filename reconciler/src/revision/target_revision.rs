@@ -437,6 +437,17 @@ impl TargetSelector {
             held,
             warning: None,
         };
+        let next = record.promoted(now).or(tip.as_ref());
+        if let Some(parent) = mirror.parent(&record.name)
+            && let Some(pin) = parent.pinned(now).filter(|_| record.pinned(now).is_none())
+            && let Some(applied) = record.applied.as_ref().filter(|it| Some(*it) != next)
+        {
+            let name = &parent.name;
+            let message =
+                format!("{name} is {pin}; new commits wait until `kelson unpin --source {name}`");
+            let target = chosen(applied, Some(held(HoldReason::SourcePinned, message)));
+            return self.verify_target(target, record).await;
+        }
         // A pin needs no network where the mirror has its commit.
         if let Some((pinned, by)) = record.pin(now) {
             let first = match matches!(by.order, Order::Promote(_)) {

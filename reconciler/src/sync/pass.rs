@@ -361,6 +361,8 @@ impl Reconciler {
             false => self.lineage(revision, record).await?,
         };
         let (mut plan, waits) = self.plan(revision, &desired, record, lineage, now).await?;
+        self.hold_rolled_back(&mut plan, revision, record, now)
+            .await?;
         self.images.prefetch(revision, &plan);
         self.awaits_health = plan.waits_for_others();
         let is_applied = record.applied.as_ref() == Some(revision);

@@ -90,6 +90,15 @@ async fn the_revision_behind_a_pin_restores_a_release_until_a_commit_replaces_it
     assert_eq!(restores(&it), [web()], "a rename is no fix");
     it.commit_web(3, "fixed").await;
     assert_eq!(restores(&it), []);
+
+    let pinned = it.record().applied;
+    it.commit_web(3, "bad").await;
+    // An expiry, unlike an unpin, leaves the release marked.
+    it.change_source(|it| it.overrides.clear()).await;
+    it.stand.held("RolledBack").await;
+    assert_eq!(it.record().applied, pinned);
+    let fix = it.commit_web(3, "fixed").await;
+    assert_eq!(it.record().applied, Some(fix));
 }
 
 #[tokio::test]

@@ -35,7 +35,8 @@ const FETCH_FAILURE_HOLDS: [HoldReason; 3] = [
     HoldReason::BranchMissing,
 ];
 /// Holds under which a source does not report the newest commit as observed.
-const NON_TRACKING_HOLDS: [HoldReason; 5] = [
+const NON_TRACKING_HOLDS: [HoldReason; 6] = [
+    HoldReason::SourcePinned,
     HoldReason::Promotion,
     HoldReason::Finishing,
     HoldReason::Orphaned,

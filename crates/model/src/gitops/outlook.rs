@@ -59,7 +59,7 @@ pub struct RolledBack {
     pub until: Option<(Index, Revision)>,
     /// How it was rolled back.
     pub cause: RollbackCause,
-    /// Whether only the current pin keeps it from running.
+    /// Whether only a pin keeps it from running, or the hold that follows the pin's expiry.
     pub is_under_pin: bool,
 }
 

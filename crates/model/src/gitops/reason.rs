@@ -107,6 +107,10 @@ words! {
         ImmutableOption,
         /// It detaches data, expires backups, removes a protection or disrupts a workload.
         Destructive,
+        /// A pin has expired, and the revision still has a release that it rolled back.
+        RolledBack,
+        /// The source whose repository the Environment reads is pinned.
+        SourcePinned,
     }
 }
 
@@ -169,7 +173,12 @@ impl HoldReason {
     pub fn is_intentional(&self) -> bool {
         matches!(
             self,
-            Self::Suspended | Self::Approval | Self::Window | Self::Promotion | Self::Finishing
+            Self::Suspended
+                | Self::Approval
+                | Self::Window
+                | Self::Promotion
+                | Self::Finishing
+                | Self::SourcePinned
         )
     }
 }

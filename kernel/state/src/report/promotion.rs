@@ -75,10 +75,14 @@ pub fn explain_promotion(state: &State, source: &str) -> Option<Explanation> {
     let mut orders = before.overrides.iter().map(|it| &it.order);
     let is_stopped = orders.any(|it| matches!(it, Order::Pin(_) | Order::Suspend(None)));
     let message = if let Some(NextPromotion { revision, due }) = pending.next() {
-        format!(
-            "{} is promoted at {due} if it stays healthy in {name}; `kelson promote` does not wait",
-            revision.short()
-        )
+        let advice = match revision == *pending.newest {
+            true => "`kelson promote` does not wait".to_owned(),
+            false => format!(
+                "{short} has replaced it there: to skip it, revert its change or run `kelson promote`"
+            ),
+        };
+        let next = revision.short();
+        format!("{next} is promoted at {due} if it stays healthy in {name}; {advice}")
     } else if is_stopped || before.deviates_from_branch() {
         let reason = SourceRecord::deviation_reason(&before.overrides);
         format!("nothing is promoted while {name} {reason}")

@@ -217,6 +217,7 @@ impl State {
         &mut self,
         context: &Context,
         (source, revision): (&str, &Revision),
+        is_new: bool,
         replaced: Vec<Replaced>,
     ) {
         let record = self.sources.get(source);
@@ -225,7 +226,7 @@ impl State {
         };
         let mut record = SourceRecord::clone(record);
         let is_pinned = record.pinned(context.wall).is_some();
-        if !is_pinned {
+        if is_new && !is_pinned {
             (record.rolled_back.iter_mut()).for_each(|it| it.is_under_pin = false);
         }
         // Only such a source can roll back or revert anything.

@@ -10,7 +10,7 @@ use kelson_model::source::SourceRecord;
 use kelson_model::spec::Spec;
 use kelson_model::task::StopReason;
 use kelson_model::time::WallTime;
-use kelson_model::workload_record::TaskFailure;
+use kelson_model::workload_record::{FailureCause, TaskFailure};
 
 use super::{RestartPolicies, State};
 use crate::context::Context;
@@ -92,7 +92,7 @@ impl State {
         self.track_workload_rollback(source, &known, object);
     }
 
-    /// Handles the failure of a task, which interrupts a soak if it is part of a crash loop.
+    /// Handles the failure of a task, which restarts a soak, and pauses it during a crash loop.
     pub(crate) fn track_crash(&mut self, context: &Context, failure: &TaskFailure) {
         let Some(task) = self.tasks.get(failure.task) else {
             return;
@@ -101,14 +101,19 @@ impl State {
             return;
         };
         let until = self.crash_loop_end(&object, task, failure);
-        let Some((until, source)) = until.zip(object.source.as_ref()) else {
+        let is_crash = |_: &&String| {
+            failure.cause != FailureCause::NodeLost
+                && !task.is_refused()
+                && self.is_long_running(task)
+        };
+        let Some(source) = object.source.as_ref().filter(is_crash) else {
             return;
         };
         let (newest, task_generation) = (object.history.last(), task.generation());
         let is_newest = newest.is_some_and(|it| it.template_ids.contains(&task.template_id()));
         self.update_soak(source, |soak| {
             soak.end_failed(&object.key, is_newest);
-            if is_newest {
+            if let Some(until) = until.filter(|_| is_newest) {
                 soak.pause_for_crash(&object.key, until, context.soak_clock());
             }
         });
@@ -136,12 +141,14 @@ impl State {
         let mut earlier = self.failures_of(object).iter().rev();
         let previous = earlier.find(|it| it.slot == failure.slot && it.index < failure.index);
         let until = failure.crash_loop_end(previous.map(AsRef::as_ref))?;
-        // The retries of a Job are not a loop. A task that is being stopped has no policy.
-        let is_unhealthy = task
-            .stop()
-            .is_some_and(|it| it.reason == StopReason::Unhealthy);
-        let has_policy = || RestartPolicies::default().of(self, task).is_some();
-        (is_unhealthy || has_policy()).then_some(until)
+        self.is_long_running(task).then_some(until)
+    }
+
+    /// Whether a task should keep running, unlike one that a Job retries.
+    fn is_long_running(&self, task: TaskRef<'_>) -> bool {
+        // A task that is being stopped has no policy.
+        let stop = task.stop().map(|it| it.reason);
+        stop == Some(StopReason::Unhealthy) || RestartPolicies::default().of(self, task).is_some()
     }
 }
 

@@ -7,9 +7,10 @@ use kelson_model::declared::SourceSpec;
 use kelson_model::drift::is_within;
 use kelson_model::id::{Digest, Revision};
 use kelson_model::object::ObjectKey;
-use kelson_model::outlook::{Outlook, WaitingRevision};
+use kelson_model::outlook::{Outlook, RollbackCause, WaitingRevision};
 use kelson_model::overrides::{Automatic, Order, SetOverride};
-use kelson_model::source::SourceRecord;
+use kelson_model::reason::HoldReason;
+use kelson_model::source::{Held, SourceRecord};
 use kelson_model::time::WallTime;
 use kelson_reconciler_core::diff::{Difference, diff_manual_changes};
 use kelson_reconciler_core::manifest::{Kinds, LoadedCommit, LoadedObject};
@@ -106,6 +107,53 @@ impl Reconciler {
             let committed = committed.map(|it| (it.key.clone(), it.generation));
             outlook.committed = committed.take(Outlook::MAX_COMMITTED).collect();
         }
+        Ok(())
+    }
+
+    /// Holds a revision that would bring back what an expired pin has rolled back.
+    pub(super) async fn hold_rolled_back(
+        &mut self,
+        plan: &mut Plan,
+        revision: &Revision,
+        record: &SourceRecord,
+        now: WallTime,
+    ) -> Result<(), PassError> {
+        let releases = record.rolled_back.iter();
+        let releases = releases.filter(|it| it.is_under_pin && it.cause != RollbackCause::Replaced);
+        let mut objects = Vec::from_iter(releases.map(|it| it.object.clone()));
+        let is_unpinned = !objects.is_empty() && record.pinned(now).is_none();
+        let Some(applied) = record
+            .applied
+            .as_ref()
+            .filter(|it| is_unpinned && *it != revision)
+        else {
+            return Ok(());
+        };
+        if let Some(next) = self.waiting_revision(revision, applied, record).await? {
+            objects.retain(|it| next.restores.contains(it));
+        }
+        objects.sort();
+        objects.dedup();
+        let Some(first) = objects.first() else {
+            return Ok(());
+        };
+        let (reason, source) = (HoldReason::RolledBack, &record.name);
+        let digest = Held::digest_of(&reason, revision, &objects);
+        if record.released.iter().any(|it| it.digest == digest) {
+            plan.released.push(digest);
+            return Ok(());
+        }
+        plan.is_blocked = true;
+        plan.holds.push(Held {
+            confirm: Some(format!("kelson confirm {revision} --source {source} --hold {reason}")),
+            message: format!(
+                "its pin has expired, but it still has the rolled-back release of {first}; commit a fix"
+            ),
+            reason,
+            objects,
+            more: 0,
+            digest: Some(digest),
+        });
         Ok(())
     }
 

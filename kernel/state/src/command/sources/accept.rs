@@ -286,7 +286,12 @@ pub(crate) fn apply(
         holds: Vec::new(),
         ..source
     });
-    state.track_accepted(context, (&command.source, &command.revision), replaced);
+    state.track_accepted(
+        context,
+        (&command.source, &command.revision),
+        is_new,
+        replaced,
+    );
     Ok(context.done(None))
 }
 

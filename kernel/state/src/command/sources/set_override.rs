@@ -52,6 +52,9 @@ pub(crate) fn apply(
                 Order::Suspend(_) => protected = protected_changes(state, context.wall),
                 Order::Promote(_) | Order::Approve(_) => {}
             }
+            if matches!(order, Order::Pin(_)) {
+                (record.rolled_back.iter_mut()).for_each(|it| it.is_under_pin = false);
+            }
             let message = before.order.lifted_message();
             (Outcome::Lifted, before.order, message)
         }

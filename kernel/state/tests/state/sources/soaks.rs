@@ -200,6 +200,7 @@ fn a_slow_crash_loop_restarts_the_soak_once_it_has_ended() {
     restarting.description.kinds[0].schema = json!({"x-kelson-restart-in-place": true});
     world.done(Command::InstallFramework(Box::new(restarting)));
     let agent = world.agent(4, 1024);
+    world.wait(SOAK.0 - 5 * MINUTE);
     for _ in 0..20 {
         let task = world.launch(&service("web"), 0, agent);
         world.say(task, TaskState::Running);
