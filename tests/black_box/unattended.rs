@@ -275,9 +275,11 @@ fn a_plan_goes_by_the_declarations_of_its_files(repo: &TestRepo, clone: &Cli) {
         let spec = format!("overlay: {overlay}, after: staging");
         write("env-prod", manifest("Environment", "prod", &spec));
     };
-    let base = repo.path().join(file("base/web"));
-    let web = std::fs::read_to_string(&base).unwrap();
-    std::fs::remove_file(base).unwrap();
+    let web = std::fs::read_to_string(repo.path().join(file("base/web"))).unwrap();
+    write(
+        "base/web",
+        manifest("Service", "other", "run: {command: a}"),
+    );
     let deleted = ["- Service staging/web", "- Service prod/web"];
     says(&["plan"], &deleted);
     says(&["plan", "-o", "markdown"], &deleted);
