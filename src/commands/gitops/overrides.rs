@@ -335,8 +335,10 @@ pub(crate) async fn resume(arguments: &Resume, context: &Context) -> Result<Exit
     submit(&client, context, set, &consequence).await
 }
 
-pub(super) fn pin_notice(source: &str) -> String {
-    format!("new commits wait until `kelson unpin --source {source}`")
+pub(super) fn pin_notice(source: &str, terms: &OverrideFlags) -> String {
+    let expiry = terms.lasts.map(|it| format!(", or for {it}"));
+    let expiry = expiry.unwrap_or_default();
+    format!("new commits wait until `kelson unpin --source {source}`{expiry}")
 }
 
 pub(crate) async fn pin(arguments: &Pin, context: &Context) -> Result<Exit> {
@@ -355,7 +357,13 @@ pub(crate) async fn pin(arguments: &Pin, context: &Context) -> Result<Exit> {
         anyway: arguments.anyway,
         ..new_override(&source, Order::Pin(revision), Some(&arguments.terms))
     };
-    submit(&client, context, set, &pin_notice(&source)).await
+    submit(
+        &client,
+        context,
+        set,
+        &pin_notice(&source, &arguments.terms),
+    )
+    .await
 }
 
 pub(crate) async fn unpin(arguments: &Unpin, context: &Context) -> Result<Exit> {

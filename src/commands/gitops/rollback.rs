@@ -79,7 +79,10 @@ pub(crate) async fn run(arguments: &Rollback, context: &Context) -> Result<Exit>
         if let Err(error) = release_guard(&client, limit.as_ref(), &source, revision, plan).await {
             eprint_line(&sanitize(&format!("warning: {error}; see `kelson status`")));
         }
-        format!("{source}: {order}; {}", pin_notice(&source))
+        format!(
+            "{source}: {order}; {}",
+            pin_notice(&source, &arguments.terms)
+        )
     };
     let answer = json!({"source": source, "message": message, "plan": preview});
     print(context.format(), &answer, |_| {
