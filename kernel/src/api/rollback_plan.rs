@@ -254,6 +254,8 @@ fn reverse(
             (Operation::Removed, Vec::new())
         }
         (_, true) => return None,
+        // A rollback leaves a hook as it is.
+        (Some(live), false) if live.lifecycle.hook.is_some() => return None,
         (None, false) => (Operation::Created, Vec::new()),
         (Some(live), false) => {
             let previous = live
