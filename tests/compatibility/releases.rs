@@ -49,6 +49,17 @@ fn observe(scenario: &str, release: &Path) -> Value {
     serde_json::from_slice(&output.stdout).unwrap()
 }
 
+/// The starts of the differences that the changelog lists as breaking changes.
+const BREAKING_CHANGES: [&str; 5] = [
+    // A plan covers environments, so this one lacks its only warning, that it does not.
+    "/kelson plan --ref next/.warnings",
+    "/kelson plan --ref next --exit-code/.warnings",
+    // An Environment inherits these fields, so its first sync drops their stored defaults.
+    "/Environment/.apply/default is missing",
+    "/Environment/.approve/default is missing",
+    "/generations/Environment/staging was 1, and is 2",
+];
+
 /// Compares with each release that has the scenario's feature, and so a record of it.
 fn assert_compatible(scenario: &str) {
     let mut releases = releases();
@@ -56,7 +67,8 @@ fn assert_compatible(scenario: &str) {
     assert!(!releases.is_empty());
     for release in releases {
         let file = release.join(format!("{scenario}.json"));
-        let lost = losses("", &read_json(&file), &observe(scenario, &release));
+        let mut lost = losses("", &read_json(&file), &observe(scenario, &release));
+        lost.retain(|it| !BREAKING_CHANGES.iter().any(|known| it.starts_with(known)));
         assert!(
             lost.is_empty(),
             "incompatible with {}:\n{}",
