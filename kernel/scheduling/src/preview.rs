@@ -9,6 +9,7 @@
 //! kind marks as one-off succeeds in the next step. Other tasks that exit by themselves, such as
 //! those of gates and Jobs, succeed only at their timeout.
 
+mod approval;
 mod completion;
 pub mod connections;
 pub mod framework_upgrade_check;
@@ -22,7 +23,6 @@ use kelson_model::declared::RESERVED_KINDS;
 use kelson_model::framework::{Ceiling, FrameworkFailureCause, FrameworkSpec};
 use kelson_model::id::{AgentId, Digest, Index, Revision, TaskId};
 use kelson_model::object::ObjectKey;
-use kelson_model::overrides::{Order, SetOverride};
 use kelson_model::preview::{Launch, PlanRequest, Preview, StatusOf, Step, StopOf, Waiting};
 use kelson_model::principal::Principal;
 use kelson_model::quantity::Millis;
@@ -318,38 +318,6 @@ impl Fork {
         };
         let index = Index(self.state.index.0 + 1);
         apply(&mut self.state, index, &entry)
-    }
-
-    /// Does what a user would before applying the plan: lifts overrides and approves it.
-    fn approve_plan(&mut self, source: &str) -> Vec<Digest> {
-        let record = self.state.sources.get(source).cloned().unwrap_or_default();
-        let parent = self
-            .state
-            .parent_source(source)
-            .cloned()
-            .unwrap_or_default();
-        let inherited = parent
-            .overrides
-            .iter()
-            .filter(|it| it.order == Order::Suspend(None));
-        let ended = inherited.map(|it| SetOverride::lifting(&parent.name, it));
-        let own = record.overrides.iter();
-        for lift in ended.chain(own.map(|it| SetOverride::lifting(source, it))) {
-            self.apply(Command::SetOverride(SetOverride {
-                anyway: true,
-                ..lift
-            }));
-        }
-        let plan = Digest::of(b"preview");
-        let approval = SetOverride::new(source, Order::Approve(plan.clone()));
-        if self
-            .apply(Command::SetOverride(approval))
-            .refused()
-            .is_none()
-        {
-            return vec![plan];
-        }
-        Vec::new()
     }
 
     fn accept(

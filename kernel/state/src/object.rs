@@ -1,6 +1,7 @@
 //! The stored record of an object: its desired and active specification, generations and scheduler
 //! status.
 
+pub(crate) mod blame;
 pub(crate) mod policy_history;
 mod releases;
 mod rollback;

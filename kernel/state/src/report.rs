@@ -59,9 +59,9 @@ pub use self::promotion::{explain_promotion, next_promotion};
 use self::source_status::source_status;
 pub use self::wording::{describe_volume, line, short_list, short_object_list};
 pub use self::workload_record::{
-    HIGH_ERROR_RATE, explain_restarts, explain_rollback, explain_symptom, with_blamed_release,
-    workload_record,
+    HIGH_ERROR_RATE, explain_restarts, explain_rollback, explain_symptom, workload_record,
 };
+pub use crate::object::blame::with_blamed_release;
 
 /// `GET /v1/status` for a namespace or all of them. The caller fills `objects` with a page of rows.
 pub fn status_report(state: &State, namespace: Option<&Namespace>, now: WallTime) -> StatusReport {

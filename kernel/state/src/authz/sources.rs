@@ -56,7 +56,7 @@ pub(super) fn for_confirmation(state: &State, confirm: &Confirm) -> (Role, Acces
     }
 }
 
-/// Whether deleting or changing this object could discard a cluster-wide operator's pin or suspension.
+/// Whether deleting or changing this object could discard a cluster-wide operator's override.
 fn has_binding_override(state: &State, key: &ObjectKey) -> bool {
     let source = state.sources.get(&source_name(key));
     let parent = state.parent_source(&source_name(key));

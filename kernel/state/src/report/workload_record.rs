@@ -1,7 +1,6 @@
 //! Reports a workload's revisions, failures and rollback.
 
 use kelson_model::alert::AlertSeverity;
-use kelson_model::release::CommitRef;
 use kelson_model::time::WallTime;
 use kelson_model::view::Explanation;
 use kelson_model::workload_record::{FailureRow, WorkloadRecordView, WorkloadRevision};
@@ -80,27 +79,4 @@ pub fn explain_rollback(object: &Object) -> Option<Explanation> {
         "RolledBack",
         format!("{status}; this lasts until git has a new release"),
     ))
-}
-
-/// Adds to a message about a workload's problem the release that git has, and its newest commit.
-pub fn with_blamed_release(object: &Object, message: &str) -> String {
-    let mut newest_first = object
-        .workload
-        .iter()
-        .flat_map(|_| object.history.iter().rev());
-    let in_git =
-        newest_first.find(|it| object.rollback.is_none() || object.is_rolled_back(it.release()));
-    let release = in_git.and_then(|it| object.release_view(it.release()));
-    match release
-        .as_ref()
-        .and_then(|it| Some((it.number, it.commits.first()?)))
-    {
-        Some((number, CommitRef { revision, author })) => {
-            format!(
-                "{message} (release {number} is from {} by {author})",
-                revision.short()
-            )
-        }
-        None => message.to_owned(),
-    }
 }

@@ -6,8 +6,8 @@ use kelson_model::request::RecordFate;
 use kelson_model::source::{RevisionHealth, SourceRecord};
 
 use crate::context::Context;
+use crate::object::blame::with_blamed_release;
 use crate::reply::Reply;
-use crate::report::with_blamed_release;
 use crate::state::State;
 
 pub(crate) fn apply(state: &mut State, context: &Context, command: &RecordFate) -> Reply {
