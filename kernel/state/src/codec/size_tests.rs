@@ -354,9 +354,10 @@ fn a_staged_object_adds_little_to_its_specification() {
     let texts = u64::try_from(spec.text().len() + 9).unwrap();
     let takes = (stage(201) - stage(1)) / 200 - texts;
     let namespace = u64::try_from(deepest().as_str().len()).unwrap();
-    // A digest of 32 bytes, a name of 8, and a path that is too long to be interned.
+    // A digest of 32 bytes, a name of 8, the count of its commits, and a path that is too long to
+    // be interned.
     assert!(
-        takes <= 32 + 8 + namespace + 17,
+        takes <= 32 + 8 + 1 + namespace + 17,
         "{takes} bytes beside {texts}"
     );
 }
