@@ -210,11 +210,13 @@ fn a_task_runs_on_while_a_kept_generation_has_its_template() {
     let agent = world.agent(4, 1024);
     let web = service("web");
     world.serve(&web, spec("a", 1));
+    // The generation that begins a release is retained, so the task needs a later one.
+    world.serve(&web, spec("a", 2));
     let task = world.launch(&web, 0, agent);
-    for instances in 2..=20 {
+    for instances in 3..=20 {
         world.serve(&web, spec("a", instances));
     }
-    assert!(world.object(&web).generation_of(1).is_none());
+    assert!(world.object(&web).generation_of(2).is_none());
     let order = assignment(&world.state, world.seen(task)).order;
     assert!(matches!(order, AssignedAction::Run(_)), "{order:?}");
 }
