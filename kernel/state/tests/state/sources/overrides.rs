@@ -189,11 +189,11 @@ fn only_the_override_that_the_user_saw_is_lifted() {
 fn an_unpin_waits_for_a_revision_without_the_rolled_back_release() {
     let (mut world, _, bad) = rolled_back();
     let waiting = |restores| Outlook {
-        waiting: Some(WaitingRevision {
+        waiting: Some(Box::new(WaitingRevision {
             revision: bad.clone(),
             by: None,
             restores,
-        }),
+        })),
         ..Outlook::default()
     };
     world.state = through_snapshot(&world.state);

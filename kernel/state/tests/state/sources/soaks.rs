@@ -17,7 +17,7 @@ use serde_json::json;
 use super::renames::moved;
 use crate::support::pipeline::{MINUTE, PROD, SOAK, STAGING, promotion, running};
 use crate::support::sources::{accept, declaring, order};
-use crate::support::world::{World, desired, install, service, spec, through_snapshot};
+use crate::support::world::{World, desired, install, service, spec, status, through_snapshot};
 use crate::tasks::workload_record::undo;
 
 #[test]
@@ -203,7 +203,9 @@ fn a_slow_crash_loop_restarts_the_soak_once_it_has_ended() {
     world.wait(SOAK.0 - 5 * MINUTE);
     for _ in 0..20 {
         let task = world.launch(&service("web"), 0, agent);
-        world.say(task, TaskState::Running);
+        let mut running = status(task, 1, TaskState::Running);
+        running.started_at = Some(world.wall());
+        world.report(running);
         world.wait(5 * MINUTE);
         world.say(task, TaskState::Failed);
         world.staging_is(Health::Healthy, None);
