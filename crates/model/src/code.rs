@@ -1,6 +1,6 @@
 //! The registry of error codes for all crates: every kind of error that a user can act on.
 //!
-//! Text and JSON show a code by its ID, which is also the name of its page under docs/errors.
+//! Text and JSON show a code by its ID, which is also its heading in docs/reference/errors.md.
 //! Callers branch on [`Code`] values, never on message text.
 
 use std::borrow::Cow;
@@ -8,7 +8,7 @@ use std::fmt;
 
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
-/// A group of codes with a common prefix and a section in docs/errors/README.md.
+/// A group of codes with a common prefix and a section in docs/reference/errors.md.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Area {
     /// K01: diagnostics for a commit or the working tree.
@@ -27,7 +27,7 @@ macro_rules! codes {
             /// All codes, in the order of their numbers.
             pub const ALL: &'static [Code] = &[$($(Code::$name,)*)*];
 
-            /// The ID, such as `K0102`, whose page is `docs/errors/K0102.md`.
+            /// The ID, such as `K0102`.
             pub fn id(self) -> &'static str {
                 match self { $($(Code::$name => $id,)*)* }
             }

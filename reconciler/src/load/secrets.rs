@@ -32,7 +32,7 @@ pub(crate) fn check_secrets(
             true => "give its value to each member, which needs no commit".to_owned(),
             false => format!("re-create it with `kelson secret encrypt {name} -n {namespace}`"),
         };
-        let hint = format!("{fix}; see docs/errors/{}.md for other fixes", code.id());
+        let hint = format!("{fix}; `kelson explain {}` lists other fixes", code.id());
         Some((
             diagnostic_at(object, &file_ref.pointer, code, message, hint),
             is_transient,

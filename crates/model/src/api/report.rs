@@ -1,4 +1,4 @@
-//! Reports: the JSON that scripts rely on. The shapes are a contract; see docs/reference/json.md.
+//! Reports: the JSON that scripts rely on. The shapes are a contract; see docs/reference/http.md.
 
 use std::collections::BTreeMap;
 

@@ -497,7 +497,7 @@ pub enum Answer {
 #[serde(rename_all = "camelCase")]
 #[error("{code}: {message}")]
 pub struct Refusal {
-    /// The error code, which has a page under docs/errors.
+    /// The error code, which `kelson explain` describes.
     pub code: ToldCode,
     /// What is wrong.
     pub message: String,

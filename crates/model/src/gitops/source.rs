@@ -16,7 +16,7 @@ use crate::reason::{HoldReason, KeptReason};
 use crate::soak::{Soak, SoakClock, Version};
 use crate::time::{ClusterTime, WallTime};
 
-/// A diagnostic for a manifest, a commit or a request. Each code has a page under docs/errors.
+/// A diagnostic for a manifest, a commit or a request. `kelson explain` describes each code.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct Fault {
