@@ -156,6 +156,7 @@ pub(crate) fn certified_in_rust(project: &str) -> Vec<u8> {
 fn commands_of_page(language: &str) -> String {
     let page = match language {
         "js" | "ts" => "javascript",
+        "rust" => "../guides/write-a-framework",
         other => other,
     };
     let page = programs::workspace()
