@@ -235,7 +235,7 @@ pub(crate) enum CliCommand {
     Uncordon(commands::cluster::agents::Resume),
     /// Change a workload's instance count in its manifest
     Scale(commands::manifests::scale::Scale),
-    /// Show the documentation of a kind or field
+    /// Show the documentation of a kind, a field or an error code
     Explain(commands::manifests::explain::Explain),
     /// Print the JSON Schema for manifests
     Schema(commands::manifests::schema::Schema),

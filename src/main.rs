@@ -14,6 +14,7 @@ mod connect;
 mod context;
 mod dev_assets;
 mod dev_directory;
+mod error_codes;
 mod exit;
 mod help;
 mod installation;

@@ -1,5 +1,5 @@
-//! The documents agree with the sources: codes and pages, paths and links, the manifest reference
-//! and the schemas, the commands of the README.
+//! The documents agree with the sources: paths and links, the generated references and the
+//! commands of the README.
 //!
 //! `KELSON_BLESS=1 cargo test -p kelson --test documents` writes the references anew; read
 //! the difference before you commit it. What the documents tell people to type is run by
@@ -9,7 +9,6 @@
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
-use kelson_model::code::{Area, Code};
 use kelson_model::framework::Description;
 use kelson_reconciler_core::manifest::{Kinds, read_value, reference};
 use serde_json::{Value, json};
@@ -36,48 +35,6 @@ fn files(folder: &Path, ending: &str) -> Vec<PathBuf> {
     }
     found.sort();
     found
-}
-
-fn pages() -> BTreeSet<String> {
-    files(&root().join("docs/errors"), ".md")
-        .iter()
-        .map(|path| path.file_stem().unwrap().to_string_lossy().into_owned())
-        .filter(|name| name != "README")
-        .collect()
-}
-
-#[test]
-fn every_code_has_a_page_and_every_page_a_code() {
-    let codes: BTreeSet<String> = Code::ALL.iter().map(|code| code.id().to_owned()).collect();
-    assert_eq!(codes, pages());
-}
-
-#[test]
-fn every_error_page_has_its_parts_and_stands_in_its_part_of_the_index() {
-    let index = read("docs/errors/README.md");
-    let part = |area| {
-        let heading = match area {
-            Area::Manifests => "\n## K01: ",
-            Area::Requests => "\n## K03: ",
-        };
-        let from = index.split(heading).nth(1).unwrap_or_default();
-        from.split("\n## ").next().unwrap_or_default()
-    };
-    for code in Code::ALL {
-        let (id, title) = (code.id(), code.title());
-        let page = read(format!("docs/errors/{id}.md"));
-        assert_eq!(page.lines().next(), Some(&*format!("# {id}: {title}")));
-        for part in ["\n## Cause\n", "\n## Fix\n", "\n## Example\n"] {
-            let part_name = part.trim();
-            assert!(
-                page.contains(part),
-                "docs/errors/{id}.md has no {part_name}"
-            );
-        }
-        let row = format!("| [{id}]({id}.md) | {title} |");
-        let is_there = part(code.area()).lines().any(|line| line == row);
-        assert!(is_there, "docs/errors/README.md has no line {row}");
-    }
 }
 
 /// All documents for readers.
@@ -189,7 +146,7 @@ fn the_page_of_faults_quotes_what_the_sources_say() {
 
 #[test]
 fn only_the_upgrade_pages_name_releases_and_cluster_versions() {
-    const EXEMPT: [&str; 9] = [
+    const EXEMPT: [&str; 8] = [
         "decisions",
         "tools/bench/RESULTS.md",
         "docs/reference/compatibility.md",
@@ -197,8 +154,6 @@ fn only_the_upgrade_pages_name_releases_and_cluster_versions() {
         // Generated.
         "docs/reference/manifests.md",
         "docs/reference/functions.md",
-        // Quotes the error about a cluster version.
-        "docs/errors/K0316.md",
         // Not part of the manual.
         "ARCHITECTURE.md",
         "CONTRIBUTING.md",

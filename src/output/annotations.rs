@@ -6,9 +6,10 @@ use kelson_model::source::{Fault, Related};
 use serde_json::{Value, json};
 
 use super::escape::sanitize_lines;
+use crate::error_codes::Explanation;
 
-/// The directory of the error codes' reference pages.
-const ERROR_DOCS: &str = "docs/errors";
+/// The manual's page of error codes.
+const ERROR_DOCS: &str = "docs/reference/errors.md";
 const SCHEMA: &str = "https://json.schemastore.org/sarif-2.1.0.json";
 
 /// All diagnostics as one SARIF 2.1.0 log.
@@ -18,7 +19,7 @@ pub(crate) fn sarif(validation: &Validation) -> Value {
             json!({
                 "id": code.id(),
                 "shortDescription": {"text": code.title()},
-                "help": {"text": format!("See {ERROR_DOCS}/{}.md.", code.id())},
+                "help": help(code),
             })
         })
         .collect();
@@ -39,6 +40,13 @@ pub(crate) fn sarif(validation: &Validation) -> Value {
             "results": results,
         }],
     })
+}
+
+fn help(code: Code) -> Value {
+    let Explanation { cause, fix, .. } = Explanation::of(code);
+    let anchor = code.id().to_ascii_lowercase();
+    let text = format!("{cause}\n\nFix: {fix}\n\nSee {ERROR_DOCS}#{anchor}.");
+    message(&text)
 }
 
 fn result(fault: &Fault, level: &str) -> Value {
@@ -275,6 +283,8 @@ mod tests {
             run["tool"]["driver"]["rules"][index]["id"],
             Code::UnknownField.id()
         );
+        let help = run["tool"]["driver"]["rules"][index]["help"]["text"].to_string();
+        assert!(help.contains("docs/reference/errors.md#k0102"), "{help}");
         assert_eq!(first["relatedLocations"][0]["message"]["text"], "here");
         let change = &first["fixes"][0]["artifactChanges"][0]["replacements"][0];
         assert_eq!(change["deletedRegion"], region);

@@ -1,4 +1,5 @@
 //! `kelson explain`: the documentation of a kind or one of its fields, from its schema.
+//! An error code is passed on to `explain_code.rs`.
 
 use anyhow::Result;
 use clap::Args;
@@ -7,6 +8,7 @@ use kelson_model::view::{KindView, List};
 use kelson_reconciler_core::manifest::{Field, Kinds, fields_of, nearest};
 use serde_json::json;
 
+use super::explain_code;
 use super::local::open_checker;
 use crate::commands::options::kind::find_kind;
 use crate::context::Context;
@@ -16,8 +18,8 @@ use crate::output::{Palette, Tint, print, sanitize};
 /// The arguments of `explain`.
 #[derive(Debug, Args)]
 pub(crate) struct Explain {
-    /// A kind or a field, such as Service.spec.update; "spec." is optional
-    #[arg(value_name = "KIND[.FIELD]...")]
+    /// A kind, a field such as Service.spec.update ("spec." is optional), or a code such as K0102
+    #[arg(value_name = "KIND[.FIELD]...|CODE")]
     path: String,
     /// List nested fields too
     #[arg(long)]
@@ -25,6 +27,9 @@ pub(crate) struct Explain {
 }
 
 pub(crate) async fn run(arguments: &Explain, context: &Context) -> Result<Exit> {
+    if let Some(code) = explain_code::parse(&arguments.path) {
+        return explain_code::run(&code, context);
+    }
     let (word, path) = arguments
         .path
         .split_once('.')

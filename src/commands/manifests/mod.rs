@@ -3,6 +3,7 @@
 pub(crate) mod apply;
 pub(crate) mod comment;
 pub(crate) mod explain;
+mod explain_code;
 pub(crate) mod import;
 pub(crate) mod init;
 pub(crate) mod local;

@@ -28,3 +28,18 @@ fn fields_are_explained_offline() {
         check(&offline(&repo), line, code, expected);
     }
 }
+
+#[test]
+fn error_codes_are_explained_offline() {
+    let repo = TestRepo::init().unwrap();
+    for (line, code, expected) in [
+        ("explain K0102", 0, "K0102: Unknown field\n\nCause: "),
+        ("explain k0102", 0, "\nFix: Use the name in the hint."),
+        ("explain K0127", 0, "\nManual: docs/gitops/secrets.md\n"),
+        ("explain k0318 -o json", 0, "\"title\": \"No leader\""),
+        ("explain K9999", 5, "unknown error code"),
+        ("explain K102", 5, "K and four digits"),
+    ] {
+        check(&offline(&repo), line, code, expected);
+    }
+}
