@@ -38,6 +38,9 @@ pub(crate) struct Agent {
 #[derive(Debug, Subcommand)]
 enum AgentAction {
     /// Join a cluster with a token and run the agent
+    ///
+    /// The token is needed only once. It exits with 5 for an invalid token, or for the data
+    /// directory of another cluster or node.
     Join(Join),
 }
 
@@ -68,7 +71,8 @@ struct Join {
 // clap leaves the group of a struct with a flattened field empty; `Option<Run>` needs a member.
 #[group(args = ["data_dir"])]
 struct Run {
-    /// Directory for persistent state
+    /// Directory for the agent's identity, task data, logs and volumes; never copy it to another
+    /// node
     #[arg(
         long,
         env = "KELSON_DATA_DIR",
@@ -98,7 +102,7 @@ struct Run {
     /// `KELSON_TASK_USER`, then no limit]
     #[arg(long, value_name = "USER")]
     task_user: Option<String>,
-    /// Remembered flag to return to its default, such as attribute
+    /// Remembered flags to return to their defaults, such as attribute,cpus
     #[arg(long, value_delimiter = ',', value_name = "FLAG")]
     unset: Vec<String>,
     /// Use defaults for omitted flags, instead of their values from the last start

@@ -24,13 +24,15 @@ use crate::exit::Failure;
 #[derive(Debug, Clone, Default, PartialEq, Args, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub(super) struct Settings {
-    /// Node name [default: the host name]
+    /// Node name; a join is refused while another agent that is not gone has it [default: the host
+    /// name]
     #[arg(long)]
     pub(super) name: Option<String>,
-    /// Address that tasks bind to and advertise [default: detected at join, else 127.0.0.1]
+    /// Address that tasks bind to, as `${HOST}`, and advertise [default: detected at join,
+    /// else 127.0.0.1]
     #[arg(long, value_name = "ADDRESS")]
     pub(super) address: Option<String>,
-    /// CPUs to offer [default: all]
+    /// CPUs to offer; more than the node has overcommits it [default: all]
     #[arg(long)]
     cpus: Option<MilliCpus>,
     /// Memory to offer [default: the cgroup limit, less a 1/16 reserve of at most 1 GiB]
@@ -39,16 +41,16 @@ pub(super) struct Settings {
     /// Disk to offer [default: the data file system's size, less a 1/16 reserve of at most 8 GiB]
     #[arg(long)]
     disk: Option<Bytes>,
-    /// Custom resources, such as tapes=2; gpus=0 disables GPU detection
+    /// Custom resource, such as tapes=2; gpus=0 disables GPU detection; repeatable
     #[arg(long = "resource", value_parser = parse_resource, value_name = "NAME=AMOUNT")]
     resources: Vec<(String, Amount)>,
-    /// Device IDs to offer, such as gpus=0,1 [default: detected NVIDIA GPUs]
+    /// Device IDs to offer, such as gpus=0,1; repeatable [default: detected NVIDIA GPUs]
     #[arg(long = "device", value_parser = parse_devices, value_name = "NAME=ID,ID")]
     devices: Vec<(String, Vec<String>)>,
     /// Port range for tasks [default: 20000-31999]
     #[arg(long, value_parser = parse_range, value_name = "FIRST-LAST")]
     port_range: Option<PortRange>,
-    /// Placement attribute: NAME=VALUE
+    /// Placement attribute, such as rack=r7; repeatable
     #[arg(long = "attribute", value_parser = parse_attribute, value_name = "NAME=VALUE")]
     attributes: Vec<(String, String)>,
     /// Number of successful or stopped tasks per slot whose logs are retained; 0 retains no logs
@@ -75,7 +77,8 @@ pub(super) struct Settings {
     /// Size above which unused images and artifacts are deleted [default: 1/5 of the file system]
     #[arg(long, value_name = "BYTES")]
     image_cache_size: Option<Bytes>,
-    /// Cache of task dependencies, which agents can share [default: in the data directory]
+    /// Cache of task dependencies, which agents of one host and user can share
+    /// [default: dependencies/ in the data directory]
     #[arg(long, env = "KELSON_DEPENDENCY_CACHE", value_parser = parse_absolute, value_name = "FOLDER")]
     dependency_cache: Option<PathBuf>,
 }

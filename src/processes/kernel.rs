@@ -75,12 +75,22 @@ pub(crate) struct Kernel {
 #[derive(Debug, Subcommand)]
 enum KernelAction {
     /// Initialize a cluster with this node as its first member
+    ///
+    /// It creates the log, the CA, the member's certificate and admin.credentials, and exits. Start
+    /// the member with `kelson kernel`. Port 0 records a port that is free at that moment. An
+    /// initialized directory is left unchanged, with exit code 5.
     Init(Init),
     /// Join a cluster with a token and run as a member
+    ///
+    /// Repeating it resumes an interrupted join or restarts the member. It exits with 5 for an
+    /// invalid token, a missing log, or the data directory of another cluster or member.
     Join(Box<Join>),
     /// Issue new admin credentials from a member's data directory
     Credentials(IssueCredentials),
     /// Continue a cluster that has lost its quorum, with this member alone
+    ///
+    /// Without --yes, it shows the plan and exits with 1. It exits with 5 if another member
+    /// answers.
     Recover(Recover),
 }
 

@@ -23,7 +23,7 @@ const DEFAULT_PRUNE_WINDOW: Millis = Millis(3_600_000);
 // clap leaves the group of a struct with a flattened field empty; `Option<Run>` needs a member.
 #[group(args = ["data_dir"])]
 pub(super) struct Run {
-    /// Directory for the log and other persistent state
+    /// Directory for the log, snapshots and blobs; use a fast disk
     #[arg(
         long,
         env = "KELSON_DATA_DIR",
@@ -39,7 +39,7 @@ pub(super) struct Run {
     pub(super) dev: bool,
     #[command(flatten)]
     settings: Settings,
-    /// Remembered flag to return to its default, such as webhooks
+    /// Remembered flags to return to their defaults, such as webhooks,repo
     #[arg(long, value_delimiter = ',', value_name = "FLAG")]
     unset: Vec<String>,
     /// Use defaults for omitted flags, instead of their values from the last start
@@ -61,13 +61,16 @@ pub(super) struct Settings {
     /// Branch to track [default: the current branch]
     #[arg(long, requires = "repo", value_name = "BRANCH")]
     pub(super) branch: Option<String>,
-    /// Manifest directory, relative to the repository root
+    /// Manifest directory, relative to the repository root [default: kelson/ if it exists,
+    /// otherwise the root]
     #[arg(long, requires = "repo", value_name = "FOLDER")]
     pub(super) path: Option<String>,
     /// Time window in which the prune guard counts deletions [default: 1h]
     #[arg(long, requires = "repo", value_name = "DURATION")]
     pub(super) prune_window: Option<Millis>,
     /// Individual and total limits for frameworks from git, such as memory=256Mi,totalMemory=2Gi
+    /// [default: memory=512Mi, operations=100000, stateWrites=16Mi, state=512Mi, totalMemory=4Gi,
+    /// totalState=4Gi]
     #[arg(long, value_name = "LIMITS")]
     pub(super) framework_limits: Option<Ceiling>,
     /// Plain HTTP listen address for git webhooks [default: disabled]
@@ -78,10 +81,12 @@ pub(super) struct Settings {
     #[arg(long, env = "KELSON_SEAL", hide_env_values = true, value_name = "FILE")]
     #[arg(value_parser = parse_absolute)]
     pub(super) seal: Option<PathBuf>,
-    /// Time between Raft heartbeats; must exceed the round trip between members [default: 300ms]
+    /// Time between Raft heartbeats, from 10ms to 500ms; must exceed the round trip between members
+    /// [default: 300ms]
     #[arg(long, value_name = "DURATION")]
     pub(super) heartbeat_interval: Option<Millis>,
-    /// Raft election timeout; failover takes up to twice as long [default: 1500ms]
+    /// Raft election timeout, from 400ms to 3s and at least four heartbeat intervals; failover
+    /// takes up to twice as long [default: 1500ms]
     #[arg(long, value_name = "DURATION")]
     pub(super) election_timeout: Option<Millis>,
     #[command(flatten)]

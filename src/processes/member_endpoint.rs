@@ -20,14 +20,14 @@ const MAX_FILE_BYTES: u64 = 64 << 10;
 /// The member's name and addresses.
 #[derive(Debug, Clone, Default, Args)]
 pub(crate) struct EndpointFlags {
-    /// Listen address for members, agents and clients; port 0 picks a free port [default: the
-    /// previous address, or 127.0.0.1:7460]
+    /// Listen address for members, agents and clients, which must be local without TLS; port 0
+    /// picks a free port [default: the previous address, or 127.0.0.1:7460]
     #[arg(long, value_name = "HOST:PORT")]
     pub(crate) listen: Option<String>,
-    /// Address to advertise [default: the --listen address]
+    /// Address to advertise; required when listening on 0.0.0.0 [default: the --listen address]
     #[arg(long, value_name = "HOST:PORT")]
     pub(crate) advertise: Option<String>,
-    /// Member name [default: the host name and port]
+    /// Member name, of lowercase letters, digits and hyphens [default: the host name and port]
     #[arg(long, value_name = "NAME")]
     pub(crate) name: Option<String>,
 }

@@ -19,11 +19,11 @@ const UPSTREAM_VARIABLE: &str = "KELSON_DNS_UPSTREAM";
 #[derive(Debug, Clone, Default, PartialEq, Args, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub(crate) struct NetworkFlags {
-    /// DNS listen address; port 0 picks a free port [default: 127.0.0.1:0]
+    /// DNS listen address, for UDP and TCP; port 0 picks a free port [default: 127.0.0.1:0]
     #[arg(long, value_name = "HOST:PORT")]
     dns: Option<String>,
-    /// DNS servers for names outside the cluster, or none [default: `KELSON_DNS_UPSTREAM`, then
-    /// /etc/resolv.conf]
+    /// Comma-separated DNS servers for names outside the cluster, or none
+    /// [default: `KELSON_DNS_UPSTREAM`, then /etc/resolv.conf]
     #[arg(long, value_name = "IP[:PORT]", value_delimiter = ',')]
     dns_upstream: Vec<String>,
     /// Also serve Mesos-DNS names in this zone, such as mesos [default: none]
@@ -35,10 +35,11 @@ pub(crate) struct NetworkFlags {
     /// HTTPS listen address for Routes [default: none]
     #[arg(long, value_name = "HOST:PORT")]
     ingress_tls: Option<String>,
-    /// Load balancers whose forwarding headers the ingress trusts [default: none]
+    /// Load balancers whose forwarding headers the ingress trusts; repeatable [default: none]
     #[arg(long, value_name = "CIDR", value_delimiter = ',')]
     ingress_trusted_proxy: Vec<String>,
-    /// Load balancers whose connections start with a PROXY protocol header [default: none]
+    /// Load balancers whose connections start with a PROXY protocol header; repeatable
+    /// [default: none]
     #[arg(long, value_name = "CIDR", value_delimiter = ',')]
     #[serde(skip_serializing_if = "Vec::is_empty")]
     ingress_proxy_protocol: Vec<String>,

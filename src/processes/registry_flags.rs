@@ -13,13 +13,13 @@ use crate::exit::Failure;
 #[derive(Debug, Clone, Default, PartialEq, Args, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub(crate) struct RegistryFlags {
-    /// Mirror to try before a registry, such as docker.io=https://mirror.example
+    /// Mirror to try before a registry, such as `docker.io=https://mirror.example`; repeatable
     #[arg(long = "registry-mirror", value_parser = parse_mirror, value_name = "REGISTRY=URL")]
     pub(super) mirrors: Vec<String>,
-    /// Registry that may use plain HTTP [default: loopback addresses only]
+    /// Registry that may use plain HTTP; repeatable [default: loopback addresses only]
     #[arg(long = "insecure-registry", value_name = "HOST[:PORT]")]
     pub(super) insecure: Vec<String>,
-    /// PEM file of additional CAs for registries and artifacts
+    /// PEM file of additional CAs for registries and artifacts; repeatable
     #[arg(long = "registry-ca", value_parser = parse_file, value_name = "FILE")]
     pub(super) ca_files: Vec<PathBuf>,
 }

@@ -88,7 +88,7 @@ pub(crate) struct Simulate {
     /// Memory per agent
     #[arg(long, default_value = "30Gi", value_name = "BYTES")]
     memory: Bytes,
-    /// GPUs per agent
+    /// GPUs per agent, up to 255
     #[arg(long, default_value_t = 0, hide_default_value = true)]
     gpus: u8,
     /// Agent classes, such as small=8/30Gi,big=64/256Gi, assigned round-robin as the attribute

@@ -41,8 +41,12 @@ pub(crate) struct Config {
 #[derive(Debug, Subcommand)]
 enum Command {
     /// List the entries and the status of log sinks and receivers (default)
+    ///
+    /// Secret values are never shown. `-o json` has the status of log sinks for each node.
     List,
     /// Create an entry, or change some of its fields
+    ///
+    /// Whitespace around a value is removed.
     #[command(after_help = FIELDS)]
     Set {
         #[command(flatten)]
@@ -52,6 +56,8 @@ enum Command {
         fields: Vec<String>,
     },
     /// Delete an entry
+    ///
+    /// It also succeeds if the entry does not exist.
     Delete(Entry),
 }
 

@@ -35,11 +35,16 @@ enum Change {
         name: String,
     },
     /// Promote a learner to voter once it has caught up
+    ///
+    /// The leader also does this automatically.
     Promote {
         /// Member ID, such as mbr_2
         member: MemberId,
     },
     /// Remove a member permanently
+    ///
+    /// Its ID and data directory cannot be used again. A removal that would lose the quorum is
+    /// refused. The node still has the CA key, so rotate the CA with `kelson access ca begin`.
     Remove {
         /// Member ID, such as mbr_2
         member: MemberId,

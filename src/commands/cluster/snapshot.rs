@@ -47,10 +47,18 @@ pub(crate) struct Snapshot {
 #[derive(Debug, Subcommand)]
 enum SnapshotAction {
     /// Save a consistent snapshot of the cluster state
+    ///
+    /// It needs the admin role. The snapshot contains specifications, files, components and token
+    /// hashes, and only its owner can read the file. If secrets are in use, it exits with 5 unless
+    /// it has a passphrase, a recipient or --without-keys.
     Save {
         /// Output file, overwritten if it exists
         file: PathBuf,
         /// Read a stopped member's data directory
+        ///
+        /// The snapshot then includes log entries that are not known to be committed, because other
+        /// members may have committed them. `kelson doctor` shows which survivor has the newest
+        /// entry.
         #[arg(long, value_name = "FOLDER")]
         data_dir: Option<PathBuf>,
         #[command(flatten)]
@@ -59,6 +67,9 @@ enum SnapshotAction {
         seal: SealFlag,
     },
     /// Verify a snapshot and summarize its contents
+    ///
+    /// With a passphrase or an identity, it also checks that the keys decrypt. A corrupt or
+    /// truncated file exits with 5.
     Inspect {
         /// Snapshot file
         file: PathBuf,
@@ -67,8 +78,16 @@ enum SnapshotAction {
     },
     /// Create a new cluster from a snapshot and exit; move agents with `kelson agent join
     /// --take-over`
+    ///
+    /// The cluster has one member and, without --same-cluster, a new ID and CA. Its indexes and IDs
+    /// start above any that the old one could have issued. A snapshot with keys needs
+    /// --passphrase-file, --identity or --without-keys. Runs and new singletons wait for
+    /// `kelson snapshot finish`.
     Restore(Box<Restore>),
     /// Start the tasks that a restore or recovery holds, once every agent has returned or is down
+    ///
+    /// It releases the tasks that are held for agents that joined after the backup. Holds for known
+    /// agents and unmanaged tasks remain. It needs the admin role.
     Finish,
 }
 
@@ -80,10 +99,12 @@ struct Restore {
     file: Option<PathBuf>,
     #[command(flatten)]
     store: StoreFlags,
-    /// Declare every old node and volume lost, and print a join token for new agents
+    /// Declare every old node and volume lost, and print a token (`joinToken` in JSON) with which
+    /// 1,000 new agents can join for a day
     #[arg(long, conflicts_with_all = ["_strict", "same_cluster"])]
     all_lost: bool,
-    /// Data directory of the first member, created if missing
+    /// Data directory of the first member, created if missing; it must be empty, so clear it after
+    /// an interrupted run
     #[arg(long, value_name = "FOLDER")]
     data_dir: PathBuf,
     #[command(flatten)]

@@ -27,11 +27,11 @@ const MAX_NAMED: usize = 3;
 /// How `save` encrypts the keys.
 #[derive(Debug, Args)]
 pub(super) struct EncryptFlags {
-    /// Encrypt the secret keys and the CA key with the passphrase in this file [default: the
-    /// password of the Cluster's `backup`]
+    /// Encrypt the secret keys and the CA key with the passphrase in this file: one line of at
+    /// least 12 ASCII characters [default: the password of the Cluster's `backup`]
     #[arg(long, value_name = "FILE", conflicts_with = "recipient")]
     passphrase_file: Option<PathBuf>,
-    /// Encrypt the keys for this age public key (repeatable)
+    /// Encrypt the keys for this public key from `age-keygen -pq`; repeatable
     #[arg(long, value_name = "KEY")]
     recipient: Vec<String>,
     /// Omit the keys, so that the snapshot restores no secret

@@ -20,8 +20,9 @@ const MAX_LISTED: usize = 5;
 /// The store to restore from.
 #[derive(Debug, Args)]
 pub(super) struct StoreFlags {
-    /// Restore the control plane's backup from this BackupStore URL; S3 keys are read from
-    /// AWS_ACCESS_KEY_ID, AWS_SECRET_ACCESS_KEY and AWS_SESSION_TOKEN
+    /// Restore the control plane's backup from this BackupStore URL, using restic; S3 needs
+    /// --endpoint, and its keys are read from AWS_ACCESS_KEY_ID, AWS_SECRET_ACCESS_KEY and
+    /// AWS_SESSION_TOKEN
     #[arg(
         long,
         value_name = "URL",
@@ -38,7 +39,7 @@ pub(super) struct StoreFlags {
     /// PEM certificates that verify the S3 server
     #[arg(long, value_name = "FILE", requires = "endpoint")]
     endpoint_ca: Option<PathBuf>,
-    /// Backup in that store [default: the newest]
+    /// Backup in that store; required if several clusters have written there [default: the newest]
     #[arg(long, value_name = "ID", requires = "from", conflicts_with = "file")]
     backup: Option<String>,
 }

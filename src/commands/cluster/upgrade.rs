@@ -52,11 +52,15 @@ enum ClusterAction {
         key: PathBuf,
     },
     /// Upload a signed binary for use in a Cluster manifest
+    ///
+    /// It prints the fields for the manifest, and needs the admin role.
     Upload {
         /// Binary to upload; FILE.signed must be next to it
         file: PathBuf,
     },
     /// Continue an upgrade that is halted or waiting for degraded workloads
+    ///
+    /// It needs the operator role.
     Retry,
     /// Validate a command line and identify this binary (internal)
     #[command(hide = true)]

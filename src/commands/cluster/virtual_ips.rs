@@ -26,6 +26,8 @@ pub(crate) struct VirtualIps {
 #[derive(Debug, Subcommand)]
 enum Command {
     /// Change the cluster's range of virtual IPs
+    ///
+    /// It needs the admin role. If any address would change, it exits with 1 unless you pass --yes.
     SetRange {
         /// A private IPv4 network that no node has a route to (10.214.0.0/16)
         #[arg(value_name = "CIDR")]

@@ -37,7 +37,9 @@ pub(crate) struct PortForward {
     /// A task (tsk_7, web.0), or an object to use its first running task
     #[arg(value_name = "TASK|[KIND/]NAME")]
     what: String,
-    /// A port name or number of the task, after an optional local port (8080:http, 5432, :80)
+    /// A port name or number of the task, after an optional local port (8080:http, 5432, :80). The
+    /// local port defaults to the same number; a free one is chosen for a name, or if it is empty
+    /// or 0
     #[arg(value_name = "[LOCAL:]REMOTE", required = true)]
     ports: Vec<Mapping>,
     /// Local address to listen on

@@ -45,19 +45,28 @@ pub(crate) enum Authoring {
         lang: String,
     },
     /// Build the current project into frameworks/NAME.wasm
+    ///
+    /// It exits with 2 on a toolchain error, and with 1 if the component cannot be loaded.
     Build {
         /// Only extract the SDK into .kelson/, for editors and native tests
         #[arg(long)]
         sdk: bool,
     },
     /// Run scenarios in a simulated cluster
+    ///
+    /// It exits with 1 if a scenario fails.
     Test(Test),
     /// Show a component's kinds, imports, size and digest; -o json adds schemas
+    ///
+    /// `-o wide` lists each imported function.
     Inspect {
         /// Component file [default: build the current project]
         file: Option<PathBuf>,
     },
     /// Test a component under injected faults and rate it alpha, beta or production
+    ///
+    /// It exits with 1 if the component does not reach --level, or else alpha, or if the upgrade
+    /// from --previous fails.
     Certify(Certify),
     /// Print a key's signer ID for manifests, creating the key if missing
     Signer {
@@ -67,6 +76,8 @@ pub(crate) enum Authoring {
     /// Rebuild on every save and run the result in place of the committed component
     Dev,
     /// Replay recorded turns locally, stopping at the first difference
+    ///
+    /// It exits with 1 if there is a difference.
     Replay(Replay),
 }
 

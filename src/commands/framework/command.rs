@@ -61,6 +61,8 @@ enum FrameworkAction {
     /// List frameworks and their seats
     List(Listing),
     /// Retry a failed seat immediately, skipping its backoff
+    ///
+    /// It applies to the seat of the current namespace.
     Reset {
         /// The framework's name
         framework: String,
@@ -69,7 +71,7 @@ enum FrameworkAction {
     Skip {
         /// The workload: [Kind/]name
         object: Target,
-        /// Resume scheduling the workload
+        /// Resume scheduling a skipped or isolated workload
         #[arg(long)]
         undo: bool,
     },
@@ -90,8 +92,12 @@ enum FrameworkAction {
         tail: usize,
     },
     /// Show each seat's time, fuel and memory usage, aborts and rejections
+    ///
+    /// The figures cover the time since the leader started.
     Top,
     /// Send a read-only query to a scheduler
+    ///
+    /// It goes to the seat of the current namespace, and prints the JSON response.
     Query {
         /// The framework's name
         framework: String,
@@ -102,6 +108,9 @@ enum FrameworkAction {
         arguments: String,
     },
     /// Send a command to a scheduler and wait for the response
+    ///
+    /// The command's effects commit together with its JSON response. A rejection exits with 5. A
+    /// timeout exits with 4, but the command may still run.
     Call {
         /// The framework's name
         framework: String,

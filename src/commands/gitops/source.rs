@@ -41,6 +41,8 @@ enum SourceAction {
     /// List sources
     List,
     /// Track a repository, or update a source created by this command
+    ///
+    /// It takes at most one of --branch, --tag, --commit and --semver.
     Add(Box<Add>),
     /// Remove a source created by `add`, leaving its objects as orphans
     Remove {
@@ -51,6 +53,9 @@ enum SourceAction {
         yes: bool,
     },
     /// Fetch a source now and report the result
+    ///
+    /// It waits until `kelson status` and `kelson wait` reflect the result, and exits with 5 if the
+    /// fetch fails. It needs the operator role in the namespace that declares the source.
     Fetch {
         /// The source [default: the only one]
         name: Option<String>,
@@ -76,7 +81,7 @@ struct Add {
     /// One commit: 40 hex digits
     #[arg(long, group = "which")]
     commit: Option<String>,
-    /// The highest tag in a range, such as '>=1.2, <2'
+    /// The highest tag in a range, such as `'>=1.2, <2'`
     #[arg(long, group = "which", value_name = "RANGE")]
     semver: Option<String>,
     /// Manifest directory [default: kelson/ if it exists, otherwise the root]
@@ -98,7 +103,7 @@ struct Add {
     /// the Cluster
     #[arg(long)]
     all_kinds: bool,
-    /// Any other fields of a Source, such as '{approve: manual, may: {namespaces: [shop]}}'
+    /// Any other fields of a Source, such as `'{approve: manual, may: {namespaces: [shop]}}'`
     #[arg(long, value_name = "YAML")]
     spec: Option<String>,
 }

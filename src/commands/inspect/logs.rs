@@ -35,29 +35,30 @@ pub(crate) struct Logs {
     /// A task (tsk_7, web.0), a workload for all its active tasks, or a Route for its access log
     #[arg(value_name = "TASK|[KIND/]NAME")]
     what: String,
-    /// Stream new output
+    /// Stream new output, including that of an object's future tasks
     #[arg(short, long)]
     follow: bool,
     /// Only this stream
     #[arg(long, value_enum)]
     stream: Option<Stream>,
-    /// Number of bytes to show from the end of each stream [default: 65536, or all with --lines or
-    /// --since]
+    /// Number of bytes to show from the end of each stream; 0 shows only new output
+    /// [default: 65536, or all with --lines or --since]
     #[arg(long, value_name = "BYTES")]
     tail: Option<u64>,
-    /// Number of lines to show from the end of each stream
+    /// Number of lines to show from the end of each stream; 0 shows only new output
     #[arg(long, value_name = "N")]
     lines: Option<u64>,
     /// Only lines newer than a duration (5m) or an RFC 3339 time
     #[arg(long, value_name = "DURATION|TIME", value_parser = parse_since)]
     since: Option<WallTime>,
-    /// Show the last exited task of each slot instead
+    /// Show the last exited task of each slot instead, or the predecessor of a task ID; for a task
+    /// that restarted in place, the log of all its runs
     #[arg(short, long, conflicts_with = "follow")]
     previous: bool,
     /// Show the retained tasks of this run of a Job or CronJob
     #[arg(long, value_name = "RUN", conflicts_with_all = ["follow", "previous"])]
     run: Option<u64>,
-    /// Prefix each line with the time it was written
+    /// Prefix each line with the time it was written; `-o json` adds the field `time`
     #[arg(long)]
     timestamps: bool,
     #[command(flatten)]

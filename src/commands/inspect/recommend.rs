@@ -23,6 +23,9 @@ use crate::output::{Cell, Palette, Table, eprint_line, print, sanitize};
 #[derive(Debug, Args)]
 pub(super) struct RecommendFlags {
     /// Propose requests from the usage history, as a patch; pipe it to `git apply`
+    ///
+    /// It exits with 1 if a proposal is not in the patch, because the local manifest is missing,
+    /// has other requests than the cluster, or shares them through a YAML anchor.
     #[arg(long, conflicts_with = "sort")]
     pub(super) recommend: bool,
     /// How much history to use

@@ -30,7 +30,8 @@ pub(crate) struct Status {
     /// Only these objects
     #[arg(value_name = "[KIND/]NAME")]
     objects: Vec<Target>,
-    /// Group health by source, namespace, folder, or label:KEY
+    /// Show the worst health of each group: source, namespace, folder (including subdirectories) or
+    /// label:KEY
     #[arg(long, value_name = "WHAT")]
     by: Option<GroupBy>,
     #[command(flatten)]

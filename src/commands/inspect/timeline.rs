@@ -36,7 +36,7 @@ pub(crate) struct Timeline {
     /// Only this node, by name or ID; all namespaces unless -n is given
     #[arg(long, value_name = "AGENT")]
     agent: Option<String>,
-    /// Maximum number of entries; repeated ones are omitted first
+    /// Maximum number of entries, up to 5,000; repeated ones are omitted first
     #[arg(long, value_name = "N", default_value_t = 200, value_parser = clap::value_parser!(u16).range(1..=5000))]
     limit: u16,
     #[command(flatten)]

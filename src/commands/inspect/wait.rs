@@ -43,11 +43,12 @@ pub(crate) struct Wait {
     /// Condition to wait for
     #[arg(long = "for", value_enum, default_value = "healthy")]
     what: Wanted,
-    /// Commit or local git reference that must be applied first [default: the head of the branch
-    /// that `dev` tracks]
+    /// Commit or local git reference that must be applied first, itself or as an ancestor
+    /// [default: the head of the branch that `dev` tracks]
     #[arg(long, value_name = "REVISION")]
     revision: Option<String>,
-    /// Only the objects of this source or environment, and its revision
+    /// Only the objects of this source or environment, at its pinned or promoted revision
+    /// [default: the object's source, or all that track this repository's branch]
     #[arg(long, visible_alias = "env", value_name = "SOURCE")]
     source: Option<String>,
     /// Maximum time to wait (100ms, 30s, 10m, 2h)

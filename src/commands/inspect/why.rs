@@ -24,6 +24,8 @@ pub(crate) struct Why {
     #[arg(value_name = "[KIND/]NAME")]
     object: Subject,
     /// Explain whether its workload can connect to a service or an address, such as db:5432
+    ///
+    /// The exit code is 0 for either answer, and `-o json` has `isReachable`.
     #[arg(long, value_name = "NAME:PORT")]
     to: Option<String>,
     #[command(flatten)]

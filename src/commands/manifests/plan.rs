@@ -44,7 +44,7 @@ pub(crate) struct Plan {
     /// Plan only this source or environment [default: all that read this repository and branch]
     #[arg(long, visible_alias = "env", value_name = "SOURCE")]
     source: Option<String>,
-    /// Save the plan for `kelson apply`
+    /// Save the plan of one source for `kelson apply`
     #[arg(long, value_name = "FILE")]
     out: Option<PathBuf>,
     /// Preview the loss of the nodes with this attribute, instead of a change; machine=NAME is one
@@ -55,7 +55,8 @@ pub(crate) struct Plan {
         conflicts_with_all = ["reference", "path", "overlay", "source", "out", "repo"]
     )]
     lose: Vec<String>,
-    /// Exit with 1 if the plan has changes, or if the cluster does not tolerate the loss
+    /// Exit with 1 if the plan has changes or would be held, or if the cluster does not tolerate
+    /// the loss
     #[arg(long)]
     exit_code: bool,
 }

@@ -41,7 +41,7 @@ pub(crate) struct Scale {
     /// Edit this Environment's overlay
     #[arg(long, value_name = "NAME", conflicts_with = "overlay")]
     env: Option<String>,
-    /// Edit this Overlay
+    /// Edit this Overlay's variable or patch, or add a patch, and leave the base unchanged
     #[arg(long, value_name = "NAME")]
     overlay: Option<String>,
     /// Manifest directory [default: kelson/ if it exists, otherwise the repository root]

@@ -29,6 +29,9 @@ pub(crate) struct Validate {
     #[command(flatten)]
     place: ManifestFlags,
     /// Apply unambiguous fixes to the files and report them
+    ///
+    /// It corrects field typos, missing quotes, missing spaces after colons and under-indented
+    /// fields. It preserves all other text, and skips an edit that would add errors.
     #[arg(long, conflicts_with = "reference")]
     fix: bool,
 }

@@ -13,7 +13,8 @@ use super::lists::{keys, status};
 /// Label selectors, all of which must match.
 #[derive(Debug, Clone, Args)]
 pub(crate) struct SelectorFlags {
-    /// Filter by labels (for agents, attributes): team=shop,tier!=db or 'zone in (a,b)'
+    /// Filter by labels (for agents, attributes), such as `team=shop,tier!=db` or
+    /// `'zone in (a,b)'`; repeatable
     #[arg(short = 'l', long, value_name = "SELECTOR")]
     selector: Vec<Selector>,
 }

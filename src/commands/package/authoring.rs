@@ -31,7 +31,7 @@ pub(super) struct Lint {
     /// A package of the catalog, or the path of one
     #[arg(value_name = "NAME|DIR", default_value = ".")]
     package: String,
-    /// Version of the package [default: the newest]
+    /// Version of the package [default: the newest, preferring releases]
     #[arg(long, value_name = "VERSION")]
     version: Option<String>,
     #[command(flatten)]

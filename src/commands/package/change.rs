@@ -95,7 +95,7 @@ struct Selection {
     /// configured, and otherwise production]
     #[arg(long, value_name = "PROFILE")]
     profile: Option<String>,
-    /// Version of the package, not of its software [default: the newest]
+    /// Version of the package, not of its software [default: the newest, preferring releases]
     #[arg(long, value_name = "VERSION")]
     version: Option<String>,
     #[command(flatten)]
@@ -107,7 +107,7 @@ struct Selection {
 
 #[derive(Debug, Args)]
 pub(super) struct Flags {
-    /// Wait until the cluster has carried out the change
+    /// Wait until the objects are healthy, or gone; exit with 5 if their deletion is held
     #[arg(long, conflicts_with_all = ["no_commit", "dry_run"])]
     wait: bool,
     /// Maximum time to wait, including downloads

@@ -19,10 +19,14 @@ pub(crate) struct Package {
 #[derive(Debug, Subcommand)]
 enum Action {
     /// List the catalog and the installed instances
+    ///
+    /// With -n, it lists only the instances in that namespace.
     List(browse::List),
     /// Search the catalog by name, description and keywords
     Search(browse::Search),
     /// Show the options of a package or an installed instance
+    ///
+    /// For an instance, it also shows their values and how to connect.
     Show(browse::Show),
     /// Install a package by committing it to this repository
     Install(change::Install),
@@ -33,10 +37,16 @@ enum Action {
     /// Create a package with a test
     New(authoring::New),
     /// Check a package offline
+    ///
+    /// It exits with 1 if the package is invalid.
     Lint(authoring::Lint),
     /// Run a package's tests on temporary clusters
+    ///
+    /// It exits with 1 if a test fails. `-o json` prints `passed`, `level` and `tests`.
     Test(testing::Test),
     /// Resolve task dependencies and print their lockfile
+    ///
+    /// It exits with 1 if the client fails. `-o json` prints `lockfile`.
     Lock(lock::Lock),
 }
 

@@ -32,9 +32,11 @@ pub(crate) struct Access {
 /// What to do with the rules.
 #[derive(Debug, Subcommand)]
 enum AccessAction {
-    /// List granted roles
+    /// List granted roles and lockouts
     List,
     /// Grant a role cluster-wide, or with -n in a namespace and its descendants
+    ///
+    /// It replaces any grant in the same scope, and adds to the roles from the user's credentials.
     Grant {
         /// Token or certificate name, oidc:NAME, or group:NAME
         who: Subject,
@@ -42,11 +44,15 @@ enum AccessAction {
         role: Role,
     },
     /// Revoke all of a user's roles, or with -n those in one namespace
+    ///
+    /// It applies to the user's next write, and disconnects active reads.
     Revoke {
         /// Name used in `grant`
         who: Subject,
     },
     /// Lock out an identity, even if its credentials are valid
+    ///
+    /// Its connections are closed. For a member, use `kelson members remove`.
     Lock {
         /// A user as in `grant`, an agent such as agt_7, or group:NAME
         who: Subject,
@@ -57,6 +63,8 @@ enum AccessAction {
         who: Subject,
     },
     /// Show or configure the OpenID Connect identity provider
+    ///
+    /// A cluster has one provider. Without a command, it shows the settings and the login command.
     Provider {
         #[command(subcommand)]
         verb: Option<ProviderAction>,
@@ -71,11 +79,15 @@ enum AccessAction {
     /// Show your identity and roles
     Whoami,
     /// Show or rotate the cluster's certificate authority (CA)
+    ///
+    /// Without a command, it shows the trusted CAs, the issuing CA and the nodes that lag behind.
     Ca {
         #[command(subcommand)]
         step: Option<Step>,
     },
     /// Renew your certificate and trusted CAs during a CA rotation
+    ///
+    /// An administrator certificate from an older CA is replaced by a token with the same expiry.
     Renew,
 }
 

@@ -21,9 +21,11 @@ pub(crate) struct Audit {
     #[arg(long, default_value_t = 50, value_name = "CHANGES")]
     last: usize,
     /// Stream changes, starting at --since if given (one per line with -o json)
+    ///
+    /// To resume, pass the last `index` to --since.
     #[arg(long)]
     follow: bool,
-    /// Show denied requests instead of changes
+    /// Show the denied requests of all members instead; exit with 1 if a member is unreachable
     #[arg(long, conflicts_with_all = ["since", "follow"])]
     refused: bool,
 }

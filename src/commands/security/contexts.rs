@@ -26,8 +26,12 @@ enum Action {
     /// List contexts (the default)
     List,
     /// Print the name of the current context
+    ///
+    /// It exits with 1 if there is none.
     Current,
     /// Create or update a context from --addr, --credentials and --namespace
+    ///
+    /// An empty address or namespace clears that value.
     #[command(visible_alias = "add")]
     Set(Name),
     /// Make a context the current one

@@ -31,14 +31,14 @@ enum TokenAction {
         /// Token lifetime
         #[arg(long, default_value = "1h", value_name = "DURATION")]
         ttl: Millis,
-        /// Number of nodes that can join with the token [default: 1]
+        /// Number of nodes that can join with the token; user tokens have no limit [default: 1]
         #[arg(long, value_name = "MACHINES")]
         uses: Option<u32>,
         /// User name shown in drift and events [default: the token ID]
         #[arg(long, default_value = "", hide_default_value = true)]
         name: String,
     },
-    /// List valid tokens
+    /// List valid tokens and the nodes that used them
     List,
     /// Revoke a token; nodes that already joined are unaffected
     Revoke {

@@ -29,8 +29,14 @@ pub(crate) struct WorkloadCa {
 #[derive(Debug, Subcommand)]
 enum Command {
     /// Print the certificates of the trusted CAs as PEM
+    ///
+    /// The phase of a rotation goes to stderr, and `-o json` adds fingerprints and expiry. It exits
+    /// with 5 if the cluster has no such CA yet.
     Show,
     /// Replace the CA, with an overlap in which tasks trust both
+    ///
+    /// It creates the first CA if there is none, and needs the admin role cluster-wide. If the wait
+    /// times out, the rotation continues.
     Rotate {
         /// The time that servers get to load their files before each further phase
         #[arg(long, default_value = "10s", value_name = "DURATION")]

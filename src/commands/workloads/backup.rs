@@ -39,21 +39,31 @@ pub(crate) struct Backup {
 #[derive(Debug, Subcommand)]
 enum BackupAction {
     /// Back up an object's volumes, or the control plane, now
+    ///
+    /// It needs the operator role.
     Create {
         /// A workload, Volume or Cluster with `backup`: NAME or KIND/NAME
         object: Target,
-        /// Wait until the backup is verified in the store; exit 1 if it fails
+        /// Wait until each backup is verified in the store, except the dumps of replicas that were
+        /// scaled away; exit 1 if one fails or is skipped, as for a volume that waits for a restore
         #[arg(long)]
         wait: bool,
     },
     /// Go on with what a store holds now, although its repository seems lost, replaced or mistyped
+    ///
+    /// It needs the operator role.
     Accept {
         /// A BackupStore, or Cluster/NAME for the control plane's repository
         store: Target,
     },
     /// Print a dump
+    ///
+    /// It streams the dump to stdout, and fails if it ends early. It needs the operator role, and
+    /// is audited as `readDump`.
     Cat(super::backup_cat::Cat),
     /// List the backups in the stores, including those of other clusters
+    ///
+    /// It exits with 1 if a store cannot be read.
     List {
         /// Only those of NAME or KIND/NAME, which need not exist any more
         object: Option<Target>,
@@ -62,8 +72,12 @@ enum BackupAction {
         store: Option<String>,
     },
     /// Preview, or with --yes start, a restore into new volumes
+    ///
+    /// A preview exits with 1. It needs the operator role.
     Restore(super::backup_restore::Restore),
     /// Restore the newest backups to scratch space, and start an isolated copy of the task on them
+    ///
+    /// It needs the operator role.
     Test {
         /// A workload, Volume or Cluster that has a backup: NAME or KIND/NAME
         object: Target,
@@ -72,6 +86,8 @@ enum BackupAction {
         wait: bool,
     },
     /// Show each volume's last and next backup and last restore; exit 1 if one failed or is late
+    ///
+    /// A restore test that has failed or is late also exits with 1. No store is contacted.
     Status {
         /// Only those of NAME or KIND/NAME
         object: Option<Target>,

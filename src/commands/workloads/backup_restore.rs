@@ -68,6 +68,8 @@ pub(super) struct Restore {
     #[arg(long)]
     yes: bool,
     /// Wait until the new volumes are in use and dumps are loaded; exit 1 if a restore fails
+    ///
+    /// With --all, it includes the objects of later waves, and waits up to 5 minutes for each wave.
     #[arg(long)]
     wait: bool,
 }

@@ -22,8 +22,18 @@ pub(crate) struct Jobs {
 #[derive(Debug, Subcommand)]
 enum JobAction {
     /// List recent runs and their results
+    ///
+    /// The list includes skipped and missed runs. `-o json` prints the total run counts `succeeded`
+    /// and `failed`, the total duration of successful runs as `tookMs`, and `items`.
+    ///
+    /// Each item has `run`, `state`, `by`, `planned`, `until`, `began`, `ended`, `tookMs`,
+    /// `message`, the number of indexes that have `succeeded` and `failed`, and the `task` whose
+    /// log explains the run. The state is `running`, `ending`, `succeeded`, `failed`, `cancelled`,
+    /// `replaced`, `skipped` or `missed`.
     History(WorkloadArgument),
     /// Start a run now
+    ///
+    /// It is rejected while a Job, or a CronJob with `concurrency: forbid`, has an active run.
     Run {
         #[command(flatten)]
         which: WorkloadArgument,
@@ -34,6 +44,8 @@ enum JobAction {
     /// Cancel active runs
     Cancel(WorkloadArgument),
     /// Pause a Job, or stop a CronJob from starting runs
+    ///
+    /// A suspended CronJob satisfies `kelson wait`.
     Suspend(WorkloadArgument),
     /// Resume a Job or CronJob
     Resume(WorkloadArgument),

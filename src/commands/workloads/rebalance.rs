@@ -20,7 +20,7 @@ pub(crate) struct Rebalance {
     /// Exit with 1 when something would move
     #[arg(long, requires = "plan")]
     exit_code: bool,
-    /// Maximum number of tasks to move
+    /// Maximum number of tasks to move, up to 200
     #[arg(long, default_value_t = 20, value_name = "TASKS")]
     most: u32,
     /// Consolidate packed tasks to empty agents, instead of relieving full agents

@@ -23,18 +23,32 @@ pub(crate) struct Rollout {
 #[derive(Debug, Subcommand)]
 enum RolloutAction {
     /// Follow a rollout until it completes or fails
+    ///
+    /// It works for any workload, and has the exit codes of `kelson wait`. `-o json` prints the
+    /// object's row of `kelson status`.
     Status(RolloutStatus),
     /// Advance the rollout past its current step
+    ///
+    /// The step's soak and gates are skipped.
     Promote(Promote),
     /// Stop updating further slots
     Pause(WorkloadArgument),
     /// Resume a paused rollout
+    ///
+    /// If the rollout is not paused, it runs the gates of the current step again.
     Resume(WorkloadArgument),
     /// Stop a rollout in progress, and return to the release that it replaces
+    ///
+    /// It needs no confirmation. `-o json` prints `object`, `plan` and the new `generation`.
     Abort(Abort),
     /// Return a workload to its previous release, until git has a new one
+    ///
+    /// Without --yes, it prints the plan and exits with 1. `-o json` prints `object`, `plan` and
+    /// the new `generation`.
     Undo(Undo),
     /// List the releases of a workload, with their commits
+    ///
+    /// `-o json` prints the whole workload record.
     History(RolloutHistory),
 }
 

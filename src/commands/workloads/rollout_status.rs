@@ -21,7 +21,7 @@ pub(super) struct RolloutStatus {
     /// The workload
     #[arg(value_name = "[KIND/]NAME")]
     object: Target,
-    /// Print the current state and exit
+    /// Print the current state and exit with 0
     #[arg(long)]
     no_wait: bool,
     /// Maximum time to wait

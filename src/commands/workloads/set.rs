@@ -28,7 +28,8 @@ pub(crate) struct Set {
     /// The object
     #[arg(value_name = "[KIND/]NAME")]
     object: Target,
-    /// Assignments, such as spec.instances=5; `null` removes a field
+    /// Assignments, such as `spec.instances=5`, `spec.run.env["a.b"]=x` or `/spec/instances=5`;
+    /// `null` removes a field
     #[arg(required = true, value_name = "PATH=VALUE")]
     changes: Vec<Change>,
     /// Do not wait for the agents to download new images and artifacts first

@@ -32,8 +32,12 @@ pub(crate) struct Volumes {
 #[derive(Debug, Subcommand)]
 enum VolumeAction {
     /// Copy a volume to another node while its tasks run, then restart them there
+    ///
+    /// It needs the operator role.
     Move(transfers::Move),
     /// Undo a restore: put a volume that it replaced back in use
+    ///
+    /// Without --yes, it changes nothing and exits with 1. It needs the operator role.
     Revert(transfers::Revert),
     /// List moves and restores with their progress
     Transfers,
@@ -43,10 +47,13 @@ enum VolumeAction {
         volume: VolumeId,
     },
     /// Delete a volume and its data
+    ///
+    /// A volume in use exits with 1 unless you pass --yes. The only other command that deletes
+    /// volumes is `kelson dev --reset --yes`.
     Delete {
         /// The volume's id (vol_3)
         volume: VolumeId,
-        /// Delete even if in use: the task stops and its slot starts without data
+        /// Delete even if in use: the task stops, and its slot starts empty or waits for a restore
         #[arg(long)]
         yes: bool,
     },

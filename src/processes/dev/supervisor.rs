@@ -54,7 +54,7 @@ pub(crate) struct Dev {
     /// The repository
     #[arg(value_name = "REPO", default_value = ".")]
     pub(crate) repo: PathBuf,
-    /// Branch to track [default: the current branch]
+    /// Branch to track, which need not have a commit yet [default: the current branch]
     #[arg(long, value_name = "BRANCH")]
     pub(crate) branch: Option<String>,
     /// Manifest directory, relative to the repository root [default: kelson/ if it exists,
@@ -67,7 +67,8 @@ pub(crate) struct Dev {
     /// Local listen address for git webhooks [default: disabled]
     #[arg(long, value_name = "HOST:PORT")]
     pub(crate) webhooks: Option<String>,
-    /// Data directory [default: ${XDG_STATE_HOME:-~/.local/state}/kelson/dev/HASH]
+    /// Data directory, which is locked and tied to one repository
+    /// [default: `${XDG_STATE_HOME:-~/.local/state}/kelson/dev/HASH`]
     #[arg(
         long,
         env = "KELSON_DATA_DIR",
@@ -84,13 +85,14 @@ pub(crate) struct Dev {
     /// Memory to offer [default: all]
     #[arg(long, value_name = "BYTES")]
     pub(crate) agent_memory: Option<Bytes>,
-    /// Custom resources, such as tapes=2; gpus=0 disables GPU detection
+    /// Custom resource, such as tapes=2; gpus=0 disables GPU detection; repeatable
     #[arg(long, value_parser = parse_resource, value_name = "NAME=AMOUNT")]
     pub(crate) agent_resource: Vec<(String, Amount)>,
-    /// Device IDs to offer, such as gpus=0,1 [default: detected NVIDIA GPUs]
+    /// Device IDs to offer, such as gpus=0,1; repeatable [default: detected NVIDIA GPUs]
     #[arg(long, value_parser = parse_devices, value_name = "NAME=ID,ID")]
     pub(crate) agent_device: Vec<(String, Vec<String>)>,
-    /// Port range for tasks [default: 20000-31999, or a lower one if another cluster uses that]
+    /// Port range for tasks [default: 20000-31999, or 500 lower ports if another cluster on the
+    /// host uses that; the next start prefers the same range]
     #[arg(long, value_parser = parse_range, value_name = "FIRST-LAST")]
     pub(crate) port_range: Option<PortRange>,
     /// Number of successful or stopped tasks per slot whose logs are retained; 0 retains no logs
@@ -113,12 +115,15 @@ pub(crate) struct Dev {
     #[arg(long, env = "KELSON_DEPENDENCY_CACHE", value_name = "FOLDER")]
     dependency_cache: Option<PathBuf>,
     /// Individual and total limits for frameworks from git, such as memory=256Mi,totalMemory=2Gi
+    /// [default: memory=512Mi, operations=100000, stateWrites=16Mi, state=512Mi, totalMemory=4Gi,
+    /// totalState=4Gi]
     #[arg(long, value_name = "LIMITS")]
     pub(crate) framework_limits: Option<Ceiling>,
     /// Leave tasks running on exit, for the next start to adopt
     #[arg(long)]
     pub(crate) keep_tasks: bool,
-    /// Stop all tasks and delete all state, including volume data, before starting
+    /// Stop all tasks and delete all state, including volume data, before starting; without --yes,
+    /// exit with 1 if volumes exist
     #[arg(long)]
     pub(crate) reset: bool,
     /// Reset even if volumes exist

@@ -44,13 +44,14 @@ pub(crate) struct Setup {
     /// The port of this node's member
     #[arg(long, default_value_t = DEFAULT_PORT, value_parser = clap::value_parser!(u16).range(1..))]
     pub(super) port: u16,
-    /// Node name [default: from the host name]
+    /// Node name; each member needs its own [default: from the host name]
     #[arg(long)]
     pub(super) name: Option<String>,
     /// Also run an agent on this member
     #[arg(long)]
     agent: bool,
-    /// Run a new agent as the user kelson-agent instead of root
+    /// Run a new agent as the user kelson-agent instead of root; it cannot listen on ports below
+    /// `net.ipv4.ip_unprivileged_port_start`
     #[arg(long)]
     pub(super) rootless: bool,
     /// Public key from `kelson cluster key` that must sign the new cluster's upgrade binaries

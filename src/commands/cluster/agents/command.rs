@@ -17,7 +17,7 @@ use crate::exit::Exit;
 pub(crate) struct Agents {
     #[command(subcommand)]
     verb: Option<Action>,
-    /// Include gone agents that have no tasks
+    /// Include gone agents that have no tasks, as `-o json` always does
     #[arg(long)]
     all: bool,
     #[command(flatten)]
@@ -31,6 +31,8 @@ pub(crate) struct Agents {
 #[derive(Debug, Subcommand)]
 enum Action {
     /// Stop scheduling on an agent and move its tasks within their disruption budgets
+    ///
+    /// The agent gets no new tasks until `kelson agents resume`.
     Drain(Drain),
     /// Stop scheduling on an agent, and leave its tasks running
     Cordon(Cordon),
@@ -38,8 +40,15 @@ enum Action {
     #[command(visible_alias = "uncordon")]
     Resume(Resume),
     /// Mark an agent as permanently lost and replace its tasks immediately
+    ///
+    /// If tasks may still be running, it lists them and exits with 1 unless you pass --yes. It is
+    /// rejected while a fenced task may still be running. If the agent returns, its old tasks are
+    /// stopped and it accepts new ones.
     Gone(Gone),
     /// Set the largest share of agents whose tasks are replaced when lost together
+    ///
+    /// If a larger share is lost at once, replacement pauses until enough agents return. Without a
+    /// limit, a loss above 25% is replaced at a limited rate. One lost agent is always allowed.
     Limit(Limit),
 }
 

@@ -38,10 +38,10 @@ pub(super) struct Drain {
         value_name = "TEXT"
     )]
     reason: String,
-    /// Also move its volumes to other agents, with their tasks
+    /// Also move its volumes to other agents, with their tasks; exit with 1 if one cannot move
     #[arg(long)]
     move_volumes: bool,
-    /// Wait until the agent has no running tasks
+    /// Wait until the agent has no running tasks; exit with 1 if it is resumed first
     #[arg(long)]
     wait: bool,
 }

@@ -45,6 +45,8 @@ pub(crate) struct Secret {
 #[derive(Debug, Subcommand)]
 enum SecretAction {
     /// Encrypt standard input to secrets/NAMESPACE/NAME.age
+    ///
+    /// It also rewrites the secrets of a package that contain the value.
     Encrypt {
         /// Secret name, as used in secretRef
         name: String,
@@ -61,6 +63,8 @@ enum SecretAction {
         identity: Option<PathBuf>,
     },
     /// Edit a secret in your editor
+    ///
+    /// It opens an in-memory file with `$VISUAL` or `$EDITOR`.
     Edit {
         /// Secret name, as used in secretRef
         name: String,
@@ -68,6 +72,9 @@ enum SecretAction {
         opener: DecryptionFlags,
     },
     /// Re-encrypt secrets with the newest key; committing them restarts the tasks that use them
+    ///
+    /// It skips secrets that it cannot decrypt, or that have invalid or unconfirmed recipients, and
+    /// then exits with 5.
     Rotate {
         /// Secrets to rotate [default: all encrypted secrets, or with -n those of one namespace]
         #[arg(value_name = "NAME")]
@@ -100,7 +107,7 @@ struct DecryptionFlags {
     /// Decrypt with this age private key [default: a member decrypts, for namespace admins]
     #[arg(long, value_name = "FILE")]
     identity: Option<PathBuf>,
-    /// Also encrypt to this non-cluster key from `recipients`
+    /// Also encrypt to these non-cluster keys from `recipients`, given as comma-separated IDs
     #[arg(long, value_name = "KEY", value_delimiter = ',')]
     also: Vec<String>,
 }

@@ -33,7 +33,10 @@ fn convert(name: &str, version: &str, help: &str) -> (String, Vec<String>) {
     page.extend(usage.lines().map(|it| format!("{}\n.br", escape(it))));
     if !details.trim().is_empty() {
         page.push(".SH DESCRIPTION".to_owned());
-        page.extend(details.lines().map(escape));
+        for paragraph in details.split("\n\n") {
+            page.push(".PP".to_owned());
+            page.extend(paragraph.lines().map(escape));
+        }
     }
     let (mut section, mut subcommands) = ("", Vec::new());
     for line in body.lines().filter(|it| !it.trim().is_empty()) {
