@@ -1,5 +1,8 @@
 //! Defines the command line. A flag overrides its environment variable, which overrides the
 //! default.
+//!
+//! The doc comments of commands and flags are the help, the man pages and `docs/reference/cli.md`.
+//! `-h` shows only the first paragraph of each.
 
 use std::path::PathBuf;
 
@@ -488,91 +491,6 @@ mod tests {
     #[test]
     fn the_definition_is_consistent() {
         Arguments::command().debug_assert();
-    }
-
-    #[test]
-    fn every_documented_command_exists() {
-        let command = Arguments::command();
-        let verbs: Vec<&str> = command
-            .get_subcommands()
-            .filter(|verb| !verb.is_hide_set())
-            .map(clap::Command::get_name)
-            .collect();
-        assert_eq!(
-            verbs,
-            [
-                "init",
-                "dev",
-                "setup",
-                "kernel",
-                "agent",
-                "simulate",
-                "validate",
-                "import",
-                "render",
-                "plan",
-                "comment",
-                "package",
-                "status",
-                "get",
-                "describe",
-                "tasks",
-                "agents",
-                "members",
-                "frameworks",
-                "rollout",
-                "run",
-                "jobs",
-                "namespaces",
-                "volumes",
-                "backup",
-                "drift",
-                "why",
-                "events",
-                "timeline",
-                "logs",
-                "top",
-                "endpoints",
-                "virtual-ips",
-                "exec",
-                "port-forward",
-                "wait",
-                "set",
-                "stop",
-                "restart",
-                "rebalance",
-                "confirm",
-                "source",
-                "secret",
-                "apply",
-                "suspend",
-                "resume",
-                "pin",
-                "unpin",
-                "rollback",
-                "promote",
-                "history",
-                "trace",
-                "cluster",
-                "snapshot",
-                "doctor",
-                "token",
-                "access",
-                "workload-ca",
-                "config",
-                "audit",
-                "login",
-                "ui",
-                "context",
-                "cordon",
-                "uncordon",
-                "scale",
-                "explain",
-                "schema",
-                "completions",
-                "version"
-            ]
-        );
     }
 
     #[test]

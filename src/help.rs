@@ -1,5 +1,8 @@
 //! The layout of `--help`: commands in groups, each with examples.
 
+#[cfg(test)]
+mod reference;
+
 use clap::{Command, CommandFactory as _};
 
 use crate::arguments::Arguments;

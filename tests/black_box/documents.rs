@@ -1,5 +1,5 @@
 //! The documents do what they say: every command of a `console` block is run, in its order, by a
-//! shell; the reference of verbs names every verb and flag.
+//! shell; and the help of every command has examples.
 //!
 //! In a block, a line that begins with `$ ` is a command, and the lines below it, where there are
 //! any, are what somebody sees: all of it, but for what differs from run to run, and for what a
@@ -414,45 +414,8 @@ fn help(args: &[&str]) -> String {
         .unwrap()
 }
 
-/// The long flags that a help text defines.
-fn flags(help: &str) -> Vec<&str> {
-    help.lines()
-        // A wrapped description is indented further, and may begin with a flag.
-        .filter(|line| !line.starts_with("       "))
-        .filter_map(|line| {
-            let line = line.trim_start();
-            let line = line
-                .strip_prefix('-')
-                .filter(|rest| !rest.starts_with('-'))
-                .map_or(line, |short| {
-                    short.split_once(", ").map_or("", |(_, long)| long)
-                });
-            line.starts_with("--")
-                .then(|| line.split([' ', '=']).next().unwrap_or(line))
-        })
-        .collect()
-}
-
 #[test]
-fn the_page_of_tuning_names_every_flag_of_members_and_agents() {
-    let page = read("docs/operate/tuning.md");
-    let all = help(&[]);
-    let common = flags(&all);
-    for verb in ["kernel", "agent"] {
-        let text = help(&[verb]);
-        let mut own = flags(&text);
-        own.retain(|flag| !common.contains(flag));
-        assert!(own.contains(&"--name"), "{text}");
-        for flag in own {
-            let row = format!("\n| `{flag}` |");
-            assert!(page.contains(&row), "docs/operate/tuning.md has no {flag}");
-        }
-    }
-}
-
-#[test]
-fn the_reference_of_verbs_names_every_verb_and_flag() {
-    let page = read("docs/reference/cli.md");
+fn the_help_of_every_command_has_examples_and_the_global_options() {
     let all = help(&[]);
     let verbs: Vec<&str> = all
         .lines()
@@ -461,38 +424,12 @@ fn the_reference_of_verbs_names_every_verb_and_flag() {
         .filter_map(|line| line.split_whitespace().next())
         .collect();
     assert!(verbs.contains(&"dev") && verbs.contains(&"wait"), "{all}");
-    let common = flags(&all);
-    assert!(
-        common.contains(&"--addr") && common.contains(&"--output"),
-        "{all}"
-    );
-    assert!(flags(&help(&["wait"])).contains(&"--timeout"));
     for verb in verbs {
-        let heading = format!("\n### kelson {verb}\n");
-        let (_, section) = page
-            .split_once(&heading)
-            .unwrap_or_else(|| panic!("docs/reference/cli.md has no {heading:?}"));
-        let section = section.split("\n### ").next().unwrap();
         let text = help(&[verb]);
         assert!(
             text.contains(&format!("\nExamples:\n  kelson {verb}")),
             "{text}"
         );
         assert!(text.contains("\nGlobal options:\n"), "{text}");
-        for flag in flags(&text)
-            .into_iter()
-            .filter(|flag| !common.contains(flag))
-        {
-            assert!(
-                section.contains(&format!("`{}", flag.trim_end_matches('['))),
-                "docs/reference/cli.md does not name {flag} of {verb}"
-            );
-        }
-    }
-    for flag in common {
-        assert!(
-            page.contains(&format!("`{flag}")),
-            "docs/reference/cli.md does not name {flag}"
-        );
     }
 }
