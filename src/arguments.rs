@@ -148,6 +148,7 @@ pub(crate) enum CliCommand {
     ///
     /// An agent remembers its flags for the next start, except --data-dir, --kernel,
     /// --default-sandbox, --task-user, --keep-tasks, --stop-tasks, --unset and --reset-settings.
+    /// The value `none` turns off any DNS, ingress, metrics or firewall flag except --dns.
     Agent(processes::agent::Agent),
     /// Load-test a cluster with simulated agents
     ///
@@ -185,8 +186,8 @@ pub(crate) enum CliCommand {
     Comment(commands::manifests::comment::Comment),
     /// Install, upgrade, write and test packages
     ///
-    /// These commands work on the repository of the current directory. An argument that contains a
-    /// slash is the path of a package, and any other is its name in the catalog.
+    /// These commands work on the repository of the current directory. To select a package by its
+    /// path instead of its name, include a slash, as in ./queue.
     ///
     /// With `-o json`, `install`, `upgrade` and `uninstall` print `action`, `instances`, `written`,
     /// `deleted`, `commit`, `skippedChecks`, `notes`, `connect` and, in a dry run, `plan`.

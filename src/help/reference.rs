@@ -149,10 +149,10 @@ fn sentences(paragraph: &str) -> String {
 /// Escapes Markdown outside code spans.
 fn escape(text: &str) -> String {
     let parts = text.split('`').enumerate().map(|(index, part)| {
-        if index % 2 == 0 {
-            Vec::from_iter(part.split(' ').map(escape_word)).join(" ")
-        } else {
+        if index % 2 == 1 {
             part.to_owned()
+        } else {
+            Vec::from_iter(part.split(' ').map(escape_word)).join(" ")
         }
     });
     Vec::from_iter(parts).join("`")

@@ -84,6 +84,8 @@ enum FrameworkAction {
         stop: bool,
     },
     /// Show scheduler logs, including aborted turns
+    ///
+    /// With -n, it shows only those of that namespace.
     Logs {
         /// The framework's name
         framework: String,
