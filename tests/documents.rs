@@ -6,6 +6,9 @@
 //! `tests/black_box/documents.rs`.
 #![expect(clippy::unwrap_used, reason = "tests")]
 
+#[path = "documents/routes.rs"]
+mod routes;
+
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
