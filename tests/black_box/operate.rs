@@ -11,10 +11,7 @@ use serde_json::Value;
 
 use crate::cluster::DEADLINE;
 
-const SET_UP: &str = concat!(
-    include_str!("../../docs/reference/manual-bootstrap.md"),
-    include_str!("../../docs/operate/several-machines.md")
-);
+const SET_UP: &str = include_str!("../../docs/operate/several-machines.md");
 const MACHINES: &str = include_str!("../../docs/operate/machines.md");
 const MEMBERS: &str = include_str!("../../docs/operate/members.md");
 const BACKUP: &str = include_str!("../../docs/operate/backup.md");
