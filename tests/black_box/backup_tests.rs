@@ -302,6 +302,42 @@ fn slow_data_a_rootless_agent_and_a_task_user_test_a_process() -> Result<()> {
     Ok(())
 }
 
+/// Runs a test whose copy outlasts several inspections by the proxy, and fails if it gets a route.
+fn assert_the_proxy_ignores_a_copy(dev: DevBuilder) -> Result<()> {
+    let watch = r#"if [ "$(cat data/rows 2>/dev/null)" = watch ]; then for _ in $(seq 15); do
+        sleep 1; tail -n +2 /proc/net/route | grep . >&2 && exit 5
+    done; fi"#;
+    let site = Site::start(dev)?;
+    let mut spec = site.db(&format!("{watch}\n{SERVER}"), json!({}));
+    // The proxy serves no task until one asks for cluster names.
+    spec["run"]["dns"] = "cluster".into();
+    site.deploy(spec)?;
+    site.back_up("watch")?;
+    site.assert_result("db", "passed")?;
+    let events = site.dev.ok(&["events", "-A"])?;
+    assert!(!events.contains("ContainerNetworkBlocked"), "{events}");
+    Ok(())
+}
+
+#[test]
+#[ignore = "slow: cargo xtask test --suite data"]
+fn slow_data_a_rootless_agent_gives_a_copy_no_route_to_virtual_ips() -> Result<()> {
+    if !containers::enter() {
+        return Ok(());
+    }
+    containers::share_checkout()?;
+    assert_the_proxy_ignores_a_copy(Dev::builder().program(containers::unprivileged_dev(true)?))
+}
+
+#[test]
+#[ignore = "slow: cargo xtask test --suite data"]
+fn slow_data_a_copy_without_a_network_raises_no_node_condition() -> Result<()> {
+    if !containers::enter() {
+        return Ok(());
+    }
+    assert_the_proxy_ignores_a_copy(Dev::builder())
+}
+
 #[test]
 #[ignore = "slow: cargo xtask test --suite data"]
 fn slow_data_a_first_backup_and_its_test_run_unasked_at_low_priority() -> Result<()> {

@@ -23,7 +23,7 @@ mod rootless;
 mod site;
 mod worker;
 
-pub use containers::ContainerNetwork;
+pub use containers::{ContainerNetwork, OFFLINE_TASK};
 pub use handle::{Attachment, ServeDns, Settings, VirtualIps};
 pub use host_ports::HostPortService;
 pub use site::{remove, repairs};
