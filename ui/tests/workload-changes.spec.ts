@@ -110,7 +110,12 @@ test("a Route lists its redirects, restrictions and TCP listeners @slow", async 
   });
   await page.goto("/ui/workloads/Route/door?ns=default");
   await expect(rules).toContainText(/Redirect: host=b.test.*allowed ranges/);
-  await commit({ ingressPool: "inner", tcp: [{ listen: 5432, service: "db", port: "sql" }] });
+  // A commit that removed the ranges would be held.
+  await commit({
+    ingressPool: "inner",
+    access: { sourceRanges: ["10.0.0.0/8"] },
+    tcp: [{ listen: 5432, service: "db", port: "sql" }],
+  });
   await expect(rules).toContainText(/TCP 5432.*db:sql/);
   await expect(page.getByRole("region", { name: "Details" })).toContainText("inner");
   await cluster.commit({ "kelson/door.yaml": null }, "Remove the Route");
