@@ -20,5 +20,6 @@ spec:
     - shell: >-
         cd "$(git rev-parse --show-toplevel)" &&
         kelson package upgrade spark --profile production --set zookeeper.servers=1
-        --set "zookeeper.jvmOptions=$(vars.jvmOptions)" --wait
+        --set "zookeeper.jvmOptions=$(vars.jvmOptions)" --wait;
+        test $? = 5 && kelson confirm HEAD --hold Destructive && kelson wait --revision HEAD
     - check: [workers, "1"]
