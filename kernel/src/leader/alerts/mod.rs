@@ -5,6 +5,7 @@
 mod condition;
 mod error_rates;
 mod monitor;
+mod served;
 mod timers;
 
 pub(super) use monitor::run_alerts;

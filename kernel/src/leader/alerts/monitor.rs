@@ -30,6 +30,7 @@ use tokio::time::{Instant, sleep};
 
 use super::condition::{self, Outage};
 use super::error_rates::{self, ErrorRates};
+use super::served::{Activity, Served};
 use super::timers::{Observation, Timers};
 use crate::handle::leader_term::{LeaderLoopResult, LeaderTerm};
 
@@ -79,7 +80,7 @@ struct Monitor {
     /// When the watched objects are next observed, since restarts age without any change.
     refresh: Option<Instant>,
     /// The last healthy generation of each long-running workload.
-    served: BTreeMap<ObjectKey, u64>,
+    served: BTreeMap<ObjectKey, Served>,
     /// The objects that are failing or have an alert.
     watched: BTreeMap<ObjectKey, Timers>,
     /// The index at which the last sweep began, and its position if it is unfinished.
@@ -98,7 +99,8 @@ impl Monitor {
                 condition::is_long_running(it)
                     && it.generation_since.after(ESTABLISHED) < state.time
             });
-            (self.served).extend(established.map(|it| (it.key.clone(), it.generation)));
+            (self.served)
+                .extend(established.map(|it| (it.key.clone(), Served::new(it.generation))));
         }
         let mut keys = before
             .and_then(|it| changed(&it, state))
@@ -141,11 +143,14 @@ impl Monitor {
     fn observe(&mut self, state: &State, key: ObjectKey, now: Instant) {
         let seen = if let Some(object) = state.objects.get(&key) {
             let status = report::object_status(state, object);
-            if status.health == Health::Healthy && condition::is_long_running(object) {
-                match status.tasks.running {
-                    0 => self.served.remove(&key),
-                    _ => self.served.insert(key.clone(), object.generation),
+            if condition::is_long_running(object) {
+                let seen = match (status.health == Health::Healthy, status.tasks.running) {
+                    (true, 0) => Activity::Idle,
+                    (true, _) => Activity::Serving(object.generation),
+                    (false, _) => Activity::NotHealthy,
                 };
+                let served = Served::after(self.served.remove(&key), seen, now);
+                self.served.extend(served.map(|it| (key.clone(), it)));
             }
             Observation {
                 outage: self.outage(state, object, &status).map(|it| it.tolerance),
@@ -175,7 +180,7 @@ impl Monitor {
         let served = match object.key.kind.as_str() {
             // Other schedulers declare a generation good before it has served, or never.
             "Service" => Some(object.good_generation).filter(|it| *it > 0),
-            _ => self.served.get(&object.key).copied(),
+            _ => self.served.get(&object.key).map(|it| it.generation),
         };
         let firing = state.alert(&object.key, AlertSeverity::Critical);
         let served = served.or(firing.map(|_| object.generation));
