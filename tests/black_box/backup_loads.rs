@@ -250,7 +250,9 @@ fn slow_data_a_run_that_lacks_a_volume_is_passed_over() -> Result<()> {
     }
     let list = site.0.json(&["backup", "list"])?;
     let [kept, lost] = [2, 3].map(|it| list["items"][it]["id"].as_str().unwrap());
-    fs::remove_file(site.0.path("store/default/snapshots").join(lost))?;
+    let volume = list["items"][3]["volume"].as_str().unwrap();
+    let snapshot = format!("store/default/volumes/Service.db.{volume}.0/snapshots/{lost}");
+    fs::remove_file(site.0.path(&snapshot))?;
     site.fails(
         &format!("backup restore db --backup {kept} --yes"),
         "taken together with",

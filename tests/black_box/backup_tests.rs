@@ -159,7 +159,7 @@ fn slow_data_corrupt_content_fails_the_test_of_a_volume_and_of_the_control_plane
     site.deploy(site.db(SERVER, json!({})))?;
     site.back_up("good")?;
     site.dev.ok(&["backup", "create", "main", "--wait"])?;
-    for (object, folder) in [("db", "default"), ("main", "_control-plane")] {
+    for (object, folder) in [("db", "default/volumes/*"), ("main", "_control-plane")] {
         site.assert_result(object, "passed")?;
         site.corrupt(folder)?;
         site.assert_fails(object, "cannot be restored")?;

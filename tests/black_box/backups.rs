@@ -12,6 +12,7 @@ use tempfile::TempDir;
 use crate::cluster::DEADLINE;
 use crate::volume_setup::{commit_store, create_secret, shell, volume_data};
 
+const REPOSITORY: &str = "store/default/volumes/Service.db.data.0";
 const DB: &str = "apiVersion: kelson/v1
 kind: Service
 metadata: {name: db}
@@ -85,7 +86,7 @@ impl Site {
     fn restic(&self, arguments: &str) -> Result<String> {
         shell(
             self.outside.path(),
-            &format!("restic --no-cache --no-lock -r store/default -p store-key {arguments}"),
+            &format!("restic --no-cache --no-lock -r {REPOSITORY} -p store-key {arguments}"),
         )
     }
 }
@@ -172,8 +173,8 @@ fn the_task_user_accesses_the_store_and_a_restore_keeps_all_owners() -> Result<(
     let before = shell(&original, &format!("{create}; {describe}"))?;
     site.set_backup("store: offsite")?;
     dev.ok(&["backup", "create", "db", "--wait"])?;
-    let owners = shell(outside, "stat -c %u:%g store/*/config store/*/snapshots/*")?;
-    assert_eq!(owners, "4321:4321\n4321:4321\n");
+    let owners = shell(outside, "stat -c %u:%g $(find store/default) | uniq")?;
+    assert_eq!(owners, "4321:4321\n");
     let listed = site.restic("ls --json latest /data/999/file")?;
     assert!(listed.contains(r#""uid":999,"gid":999"#), "{listed}");
     dev.ok(&["backup", "restore", "db", "--yes", "--wait"])?;
@@ -183,7 +184,7 @@ fn the_task_user_accesses_the_store_and_a_restore_keeps_all_owners() -> Result<(
 
     shell(
         outside,
-        "chown 0:0 store/*/data store/*/data/*; chmod 770 store/*/data",
+        &format!("cd {REPOSITORY}; chown 0:0 data data/*; chmod 770 data"),
     )?;
     let refused = dev.run(&["backup", "restore", "db", "--yes", "--wait"])?;
     assert!(refused.stderr.contains("denies access"), "{refused}");
@@ -377,7 +378,7 @@ fn slow_data_unverified_and_unreadable_snapshots_do_not_displace_a_good_one() ->
         "{preview}"
     );
 
-    let snapshots = site.outside.path().join("store/default/snapshots");
+    let snapshots = site.outside.path().join(REPOSITORY).join("snapshots");
     fs::write(snapshots.join("1".repeat(64)), [0; 200])?;
     let listed = dev.run(&["backup", "list"])?;
     assert!(
@@ -547,7 +548,8 @@ fn slow_data_a_replaced_or_mistyped_repository_holds_until_it_is_accepted() -> R
     site.set_backup("store: offsite, schedule: manual")?;
     dev.ok(&create)?;
     shell(site.outside.path(), "mv store/default former")?;
-    site.restic("init")?;
+    let init = "restic --no-cache -r store/default -p store-key init";
+    shell(site.outside.path(), init)?;
     let failed = dev.run(&create)?;
     assert!(failed.stderr.contains("was replaced"), "{failed}");
     let accept = failed.stderr.split('`').nth(1).unwrap();

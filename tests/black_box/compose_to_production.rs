@@ -131,7 +131,7 @@ impl Reader {
         let script = "cd ~/keys; store=s3:https://s3.example/acme-backups/prod
             export AWS_ACCESS_KEY_ID=$(cat s3-access-key) AWS_SECRET_ACCESS_KEY=$(cat s3-secret-key)
             restore='restic --no-lock restore latest --target .'
-            $restore -r $store/default -p backup-key --tag object=Volume/site >&2
+            $restore -r $store/default/volumes/Volume.site.site.0 -p backup-key >&2
             $restore -r $store/_control-plane -p cluster-key >&2
             kelson snapshot inspect cluster.kelson --passphrase-file cluster-key >&2
             cat data/index.html";

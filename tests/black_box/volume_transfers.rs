@@ -266,7 +266,7 @@ fn slow_data_a_full_target_and_a_damaged_backup_change_nothing() -> Result<()> {
     }
     shell(
         &site.0.path(""),
-        "umount -l two/volumes; pack=$(ls -S store/default/data/*/* | head -1); dd if=/dev/zero of=$pack seek=100 count=1 conv=notrunc",
+        "umount -l two/volumes; pack=$(ls -S store/default/volumes/*/data/*/* | head -1); dd if=/dev/zero of=$pack seek=100 count=1 conv=notrunc",
     )?;
     site.fails("backup restore db --yes --wait", 1, "damaged")?;
     assert_eq!(site.data("db", "one")?.join("file"), file);

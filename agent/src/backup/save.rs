@@ -34,8 +34,6 @@ pub(super) async fn back_up(
     orders: Vec<VolumeBackup>,
     progress: watch::Sender<Progress>,
 ) -> Result<Vec<Summary>, Error> {
-    let mut repository = Repository::open(&access, &layout.backups()).await?;
-    repository.prepare().await?;
     let (confinement, mut parts) = (Confinement::new().await?, Vec::new());
     for order in orders {
         let data = Volumes::new(layout.volumes()).data_path(order.volume);
@@ -43,16 +41,15 @@ pub(super) async fn back_up(
         let directory = directory
             .ok_or_else(|| Error::failed(format!("{} is not on this node", order.volume)))?;
         parts.push(Part {
+            repository: Repository::for_series(&access, &layout.backups(), &order.series).await?,
             launcher: confinement.launcher(directory, true).await?,
             quiescence: Quiescence::acquire(&layout, order.volume).await,
             data,
             order,
         });
     }
-    repository.run = new_run(parts.len());
     let mut run = Run {
         layout: &layout,
-        repository,
         parts,
         progress,
     };
@@ -61,14 +58,17 @@ pub(super) async fn back_up(
         Ok(saved) => saved,
         Err(error) if error.kind == ErrorKind::Failed && has_dump => {
             // restic was killed, and only this node can tell that its lock is stale.
-            if let Err(error) = run.repository.unlock().await {
-                tracing::warn!(%error, "cannot remove the lock of a failed dump");
+            for part in run.parts.iter().filter(|it| it.order.spec.dump.is_some()) {
+                if let Err(error) = part.repository.unlock().await {
+                    tracing::warn!(%error, "cannot remove the lock of a failed dump");
+                }
             }
             return Err(error);
         }
         Err(error) => {
-            run.repository.repair(error).await?;
-            run.repository.run = new_run(run.parts.len());
+            for part in &run.parts {
+                part.repository.repair(error.clone()).await?;
+            }
             run.attempt().await?
         }
     };
@@ -77,14 +77,16 @@ pub(super) async fn back_up(
         let error = Error::failed("the volume was moved or deleted during the backup");
         return Err(run.discard(&saved, error).await);
     }
-    for summary in &saved {
+    for (part, summary) in run.parts.iter().zip(&saved) {
         // Verification discards its own snapshot if that is damaged, and otherwise keeps it.
-        if let Err(error) = run.repository.verify(summary.clone()).await {
-            if error.kind != ErrorKind::Damaged {
-                return Err(error);
+        if let Err(mut error) = part.repository.verify(summary.clone()).await {
+            if error.kind == ErrorKind::Damaged {
+                let all = run.parts.iter().zip(&saved);
+                for (part, other) in all.filter(|it| it.1.id != summary.id) {
+                    error = part.repository.discard(other, error).await;
+                }
             }
-            let others = Vec::from_iter(saved.iter().filter(|it| it.id != summary.id).cloned());
-            return Err(run.discard(&others, error).await);
+            return Err(error);
         }
     }
     Ok(saved)
@@ -101,6 +103,7 @@ fn new_run(volumes: usize) -> Option<BackupRun> {
 /// One volume of a run.
 struct Part<'a> {
     order: VolumeBackup,
+    repository: Repository,
     data: PathBuf,
     launcher: Launcher,
     quiescence: Quiescence<'a>,
@@ -108,13 +111,16 @@ struct Part<'a> {
 
 struct Run<'a> {
     layout: &'a Layout,
-    repository: Repository,
     parts: Vec<Part<'a>>,
     progress: watch::Sender<Progress>,
 }
 
 impl Run<'_> {
-    async fn attempt(&self) -> Result<Vec<Summary>, Error> {
+    async fn attempt(&mut self) -> Result<Vec<Summary>, Error> {
+        let run = new_run(self.parts.len());
+        for part in &mut self.parts {
+            part.repository.run.clone_from(&run);
+        }
         let processes = || {
             let orders = self.parts.iter().map(|it| &it.order);
             let quiesced = orders.filter(|it| it.method() == BackupMethod::Quiesced);
@@ -152,8 +158,8 @@ impl Run<'_> {
     }
 
     async fn discard(&self, saved: &[Summary], mut cause: Error) -> Error {
-        for summary in saved {
-            cause = self.repository.discard(summary, cause).await;
+        for (part, summary) in self.parts.iter().zip(saved) {
+            cause = part.repository.discard(summary, cause).await;
         }
         cause
     }
@@ -184,7 +190,7 @@ impl Run<'_> {
 
     async fn save(&self, part: &Part<'_>) -> Result<Summary, Error> {
         let (order, launcher) = (&part.order, &part.launcher);
-        let (repository, progress) = (&self.repository, &self.progress);
+        let (repository, progress) = (&part.repository, &self.progress);
         let (spec, tags) = (&order.spec, (&order.series, order.method()));
         let Some(dump) = &spec.dump else {
             let names = Vec::from_iter(

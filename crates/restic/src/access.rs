@@ -14,6 +14,8 @@ use crate::user::User;
 
 /// The only file in a backup of the control plane.
 pub const CONTROL_PLANE_FILE: &str = "cluster.kelson";
+/// The folder of a namespace's repository that holds the repositories of its volumes.
+pub(crate) const VOLUMES: &str = "volumes";
 
 /// Everything that opens a repository.
 #[derive(Clone, Serialize, Deserialize)]
@@ -27,6 +29,12 @@ pub struct Access {
     pub location: String,
     /// Whether this is the control plane's repository, and not the namespace's.
     pub is_control_plane: bool,
+    /// Whether a volume without backups gets a repository of its own.
+    #[serde(default)]
+    pub separates_volumes: bool,
+    /// The folder of a volume, if this is its repository. Only this crate sets it.
+    #[serde(skip)]
+    pub volume: Option<String>,
     /// Whether the repository has had a backup, and so must exist.
     pub is_used: bool,
     /// Whether a reader may rebuild a damaged index. It is false for a `readOnly` store.
@@ -91,6 +99,8 @@ impl Access {
             store: String::new(),
             location,
             is_control_plane: false,
+            separates_volumes: false,
+            volume: None,
             is_used: false,
             is_writable: false,
             has_known_damage: false,
@@ -107,11 +117,13 @@ impl Access {
     }
 
     /// The repository's folder below the location. No namespace has an underscore, so the folders
-    /// are distinct, and none lies inside another repository.
+    /// of namespaces are distinct, and none lies inside another.
     pub(crate) fn folder(&self) -> String {
-        match self.is_control_plane {
-            true => "_control-plane".to_owned(),
-            false => self.namespace.as_str().replace('/', "_"),
+        let namespace = self.namespace.as_str().replace('/', "_");
+        match &self.volume {
+            _ if self.is_control_plane => "_control-plane".to_owned(),
+            Some(volume) => format!("{namespace}/{VOLUMES}/{volume}"),
+            None => namespace,
         }
     }
 

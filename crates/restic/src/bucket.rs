@@ -1,27 +1,31 @@
-//! Reads, lists and moves the objects of an S3 bucket.
+//! Reads, writes, lists and moves the objects of an S3 bucket.
 //!
 //! restic's first request is a HEAD, whose error has no body, and its `init` creates a missing
 //! bucket. One listing shows the server's own explanation, the addressing that it takes, and
 //! whether it has ListObjectsV2. If that listing is inconclusive, restic runs with its defaults.
 
 use std::collections::BTreeSet;
-use std::time::SystemTime;
+use std::time::{Duration, SystemTime};
 
+use base64::prelude::{BASE64_STANDARD, Engine as _};
 use kelson_trust::{AwsSigner, ExternalTls, Proxies, outbound_client, read_up_to, root_cause};
+use md5::{Digest as _, Md5};
 use reqwest::{Client, RequestBuilder, Url};
 use tokio::process::Command;
+use tokio::time::sleep;
 
 use crate::access::{Access, trimmed};
 use crate::error::{Error, ErrorKind};
 use crate::store::CONNECT_TIMEOUT;
 
 /// A page of a listing has up to 1,000 keys.
-const MAX_BODY: usize = 1 << 20;
+pub(crate) const MAX_BODY: usize = 1 << 20;
+const RETRY_DELAYS: [Duration; 2] = [Duration::from_millis(200), Duration::from_secs(1)];
 /// The codes with which Alibaba OSS and Tencent COS demand virtual-hosted addressing.
 const PATH_STYLE_FORBIDDEN: [&str; 2] = ["SecondLevelDomainForbidden", "PathStyleDomainForbidden"];
 
 /// The bucket of a store.
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 pub(crate) struct Bucket {
     access: Access,
     client: Client,
@@ -62,15 +66,15 @@ impl Failure {
         })
     }
 
-    fn into_error(self) -> Error {
+    fn into_error(self, action: &str) -> Error {
         let kind = match self.status {
             Some(401 | 403) => ErrorKind::Denied,
+            Some(507) => ErrorKind::Full,
             None | Some(500..) => ErrorKind::Unreachable,
             Some(_) => ErrorKind::Failed,
         };
-        self.conclusive().unwrap_or_else(|| {
-            Error::new(kind, format!("cannot list the bucket: {}", self.message))
-        })
+        self.conclusive()
+            .unwrap_or_else(|| Error::new(kind, format!("cannot {action}: {}", self.message)))
     }
 }
 
@@ -137,7 +141,7 @@ impl Bucket {
     }
 
     /// Gives restic the same view of the bucket.
-    pub(crate) fn configure(&self, command: &mut Command) {
+    pub(crate) fn configure(&self, command: &mut Command, folder: &str) {
         // Without a region restic asks for it, in some versions with a path-style request.
         if self.access.region.is_some() || self.is_virtual_hosted {
             command.env("AWS_DEFAULT_REGION", &self.region);
@@ -149,7 +153,7 @@ impl Bucket {
                 name,
                 ..
             } = self;
-            let key = key_of(&self.access.location, &self.access.folder());
+            let key = key_of(&self.access.location, folder);
             command
                 .env(
                     "RESTIC_REPOSITORY",
@@ -171,8 +175,70 @@ impl Bucket {
     pub(crate) async fn has_object(&self, folder: &str) -> Result<bool, Error> {
         let prefix = key_of(&self.access.location, folder);
         let listed = self.list(&[("prefix", prefix.as_str())]).await;
-        let listed = listed.map_err(Failure::into_error)?;
+        let listed = listed.map_err(|it| it.into_error("list the bucket"))?;
         Ok(elements(&listed, "Key").any(|it| !it.ends_with('/')))
+    }
+
+    /// The names of all objects and folders in a folder below the store's location.
+    pub(crate) async fn names(&self, folder: &str) -> Result<BTreeSet<String>, Error> {
+        let prefix = key_of(&self.access.location, folder);
+        let (mut names, mut next) = (BTreeSet::new(), None::<(&str, String)>);
+        loop {
+            let mut query = vec![("delimiter", "/"), ("prefix", prefix.as_str())];
+            query.extend(next.as_ref().map(|it| (it.0, it.1.as_str())));
+            let page = self.list(&query).await;
+            let page = page.map_err(|it| it.into_error("list the bucket"))?;
+            let paths = || elements(&page, "Prefix").chain(elements(&page, "Key"));
+            let found = paths().filter_map(|it| it.strip_prefix(&prefix)?.split('/').next());
+            names.extend(found.filter(|it| !it.is_empty()).map(str::to_owned));
+            let text = |name| elements(&page, name).next();
+            if text("IsTruncated") != Some("true") && page.len() < MAX_BODY {
+                return Ok(names);
+            }
+            let position = match text("NextContinuationToken") {
+                Some(token) => Some(("continuation-token", token)),
+                None => text("NextMarker")
+                    .or(paths().max())
+                    .map(|it| ("marker", it)),
+            };
+            let position = position.map(|it| (it.0, it.1.to_owned()));
+            if position.is_none() || position == next || page.len() >= MAX_BODY {
+                return Err(Error::failed(format!(
+                    "the store's listing of {prefix} is incomplete"
+                )));
+            }
+            next = position;
+        }
+    }
+
+    /// The content of a small object below the store's location, if it exists.
+    pub(crate) async fn download(&self, path: &str) -> Result<Option<Vec<u8>>, Error> {
+        match self.get(&key_of(&self.access.location, path), &[]).await {
+            Ok(content) => Ok(Some(content)),
+            Err(it) if it.status == Some(404) && it.conclusive().is_none() => Ok(None),
+            // A key that may list only a prefix can get this in place of 404.
+            Err(it) if it.status == Some(403) && !self.has_object(path).await? => Ok(None),
+            Err(failure) => Err(failure.into_error(&format!("read {path}"))),
+        }
+    }
+
+    /// Stores an object below the store's location.
+    pub(crate) async fn upload(&self, path: &str, content: Vec<u8>) -> Result<(), Error> {
+        // A bucket with object lock requires it.
+        let checksum = BASE64_STANDARD.encode(Md5::digest(&content));
+        let url = self.url(&key_of(&self.access.location, path));
+        let request = self.client.put(url).header("content-md5", checksum);
+        let sent = self.send(request.body(content)).await;
+        sent.map(drop)
+            .map_err(|it| it.into_error(&format!("write {path}")))
+    }
+
+    /// Deletes an object below the store's location.
+    pub(crate) async fn delete(&self, path: &str) -> Result<(), Error> {
+        let url = self.url(&key_of(&self.access.location, path));
+        let sent = self.send(self.client.delete(url)).await;
+        sent.map(drop)
+            .map_err(|it| it.into_error(&format!("delete {path}")))
     }
 
     /// The first names of the folders at a location; none if it cannot be listed.
@@ -222,7 +288,24 @@ impl Bucket {
         moved.await.map(drop).map_err(failed)
     }
 
+    /// Repeats a request that the server fails to serve. All of them are idempotent.
     async fn send(&self, request: RequestBuilder) -> Result<Vec<u8>, Failure> {
+        for delay in RETRY_DELAYS {
+            let Some(copy) = request.try_clone() else {
+                break;
+            };
+            match self.send_once(copy).await {
+                Err(it) if matches!(it.status, Some(429 | 500 | 502..=504)) => {
+                    tracing::warn!(it.message, "repeating a request to a backup store");
+                    sleep(delay).await;
+                }
+                result => return result,
+            }
+        }
+        self.send_once(request).await
+    }
+
+    async fn send_once(&self, request: RequestBuilder) -> Result<Vec<u8>, Failure> {
         let mut request = request.build().map_err(|it| unanswered(root_cause(it)))?;
         let signer = AwsSigner {
             access_key: trimmed(&self.access.access_key),

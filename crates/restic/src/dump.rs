@@ -29,12 +29,15 @@ impl Repository {
         let file =
             file.ok_or_else(|| Error::failed(format!("{} is no dump", backup.short_id())))?;
         let (source, mut written) = ((backup.id.as_str(), file), 0);
-        let first = self.dump_path(source, output, &mut written, &mut report);
+        let holder = self.holder_of(backup).await?;
+        let holder = holder.as_ref().unwrap_or(self);
+        let first = holder.dump_path(source, output, &mut written, &mut report);
         let Err(error) = first.await else {
             return Ok(());
         };
-        self.repair_for_read(error).await?;
-        self.dump_path(source, output, &mut written, &mut report)
+        holder.repair_for_read(error).await?;
+        holder
+            .dump_path(source, output, &mut written, &mut report)
             .await
     }
 

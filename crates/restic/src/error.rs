@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 
 /// Leaves space for the fix within a status message.
 const MAX_DETAIL: usize = 400;
-const DAMAGED: &str = "the repository is damaged";
+pub(crate) const DAMAGED: &str = "the repository is damaged";
 
 /// What went wrong.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]

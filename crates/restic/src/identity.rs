@@ -24,7 +24,7 @@ impl Repository {
             }
         };
         self.id.get_or_init(|| id);
-        Ok(())
+        self.forget_accepted_losses().await
     }
 
     /// The ID of the expected repository, or `None` for a new one.

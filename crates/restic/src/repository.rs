@@ -3,28 +3,21 @@
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
 use std::sync::OnceLock;
-use std::time::{Duration, Instant, SystemTime};
+use std::time::{Instant, SystemTime};
 
 use kelson_model::backup_status::{BackupList, BackupRun};
 use kelson_model::id::Digest;
-use serde_json::Value;
 use tokio::fs;
 use tokio::process::Command;
 
 use crate::access::Access;
 use crate::error::{Error, ErrorKind};
 use crate::job::Operation;
-use crate::output::{is_failed_deletion, unreadable_snapshot};
+use crate::output::is_failed_deletion;
 use crate::process::{Launcher, Process, Watch};
 use crate::program::{JSON_SINCE, Version, find_restic};
 use crate::store::Store;
-use crate::tags::{OURS, backup_of};
 
-/// How long a list may make no progress. It has no limit in all, since a node with an empty cache
-/// fetches each snapshot separately.
-const LIST_STALL_LIMIT: Duration = Duration::from_secs(60);
-/// Shortens that wait. restic's default is 5.
-const LIST_CONNECTIONS: &str = "--option=s3.connections=32";
 /// restic's buffers grow with its threads.
 const MAX_THREADS: usize = 4;
 /// Go's soft limit. The index of a very large repository can exceed it.
@@ -33,7 +26,7 @@ const MEMORY_LIMIT: &str = "224MiB";
 const GC_PERCENT: &str = "300";
 
 /// A repository whose store answers. It may not exist yet.
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 pub struct Repository {
     pub(crate) access: Access,
     pub(crate) store: Store,
@@ -59,32 +52,35 @@ impl Repository {
     }
 
     async fn in_store(store: Store, work: &Path) -> Result<Self, Error> {
-        let access = store.access.clone();
         let (program, version) = find_restic().await?;
-        // restic would share a cache by the repository's ID, which a tenant can choose.
-        let home = work.join(Digest::of(access.repository().as_bytes()).hex());
-        fs::DirBuilder::new()
-            .recursive(true)
-            .mode(0o700)
-            .create(&home)
-            .await?;
-        let home = fs::canonicalize(home).await?;
-        if let Some(ca) = &access.ca
-            && fs::read_to_string(home.join("ca.pem")).await.ok().as_ref() != Some(ca)
-        {
-            fs::write(home.join("ca.pem"), ca).await?;
-        }
         Ok(Self {
-            access,
+            access: store.access.clone(),
+            home: create_home(&store.access, work).await?,
             store,
             id: OnceLock::new(),
             opened: Instant::now(),
             opened_at: SystemTime::now(),
             program,
             version,
-            home,
             run: None,
         })
+    }
+
+    /// The repository in a volume's folder. It may not exist.
+    pub(crate) async fn below(&self, name: &str) -> Result<Self, Error> {
+        let mut own = self.clone();
+        own.access.volume = Some(name.to_owned());
+        own.store.access.volume = Some(name.to_owned());
+        own.home = create_home(&own.access, self.home.parent().unwrap_or(&self.home)).await?;
+        Ok(own)
+    }
+
+    /// A repository with the same password in a directory within the cache.
+    pub(crate) fn at(&self, directory: &Path) -> Self {
+        let mut copy = self.clone();
+        copy.access.location = format!("file://{}", directory.display());
+        (copy.store.access, copy.store.bucket) = (copy.access.clone(), None);
+        copy
     }
 
     /// Runs an operation, and returns the backups if it lists them.
@@ -105,9 +101,10 @@ impl Repository {
         let repository = Self::in_store(store, work).await?;
         let checks_password = *operation == Operation::Probe;
         if repository.identify(checks_password).await?.is_some() {
+            repository.forget_accepted_losses().await?;
             match operation {
                 Operation::List => return repository.list().await,
-                Operation::Probe => {}
+                Operation::Probe => repository.distribute_keys().await?,
                 Operation::Expire(series, keep) => repository.expire(series, *keep).await?,
                 Operation::Scrub(number) => repository.scrub(*number).await?,
             }
@@ -220,40 +217,22 @@ impl Repository {
             _ => Err(error),
         }
     }
+}
 
-    /// The backups of all clusters, oldest first, with an error if any snapshot is unreadable.
-    ///
-    /// # Errors
-    /// The repository cannot be read.
-    pub async fn list(&self) -> Result<BackupList, Error> {
-        let watch = Watch {
-            stall_limit: Some(LIST_STALL_LIMIT),
-            ..Watch::default()
-        };
-        let arguments = [
-            "snapshots",
-            "--json",
-            "--no-lock",
-            "--tag",
-            OURS,
-            LIST_CONNECTIONS,
-        ];
-        let listed = self.run_with(&arguments, watch).await?;
-        let errors = Vec::from_iter(unreadable_snapshot(&listed.warnings).map(|it| it.to_string()));
-        let snapshots: Option<Vec<Value>> =
-            serde_json::from_slice(&listed.output).map_err(|error| {
-                Error::failed(format!("cannot read restic's list of snapshots: {error}"))
-            })?;
-        let mut backups = Vec::from_iter(
-            snapshots
-                .iter()
-                .flatten()
-                .filter_map(|it| backup_of(it, &self.access)),
-        );
-        backups.sort_by_key(|it| it.time);
-        Ok(BackupList {
-            items: backups,
-            errors,
-        })
+/// Creates the folder of a repository's cache. restic would share one by the repository's ID, which
+/// a tenant can choose.
+async fn create_home(access: &Access, work: &Path) -> Result<PathBuf, Error> {
+    let home = work.join(Digest::of(access.repository().as_bytes()).hex());
+    fs::DirBuilder::new()
+        .recursive(true)
+        .mode(0o700)
+        .create(&home)
+        .await?;
+    let home = fs::canonicalize(home).await?;
+    if let Some(ca) = &access.ca
+        && fs::read_to_string(home.join("ca.pem")).await.ok().as_ref() != Some(ca)
+    {
+        fs::write(home.join("ca.pem"), ca).await?;
     }
+    Ok(home)
 }

@@ -35,11 +35,13 @@ impl Repository {
         target: &str,
         progress: &Sender<BackupProgress>,
     ) -> Result<(), Error> {
-        let attempt = || self.restore_once(launcher, backup, target, progress);
+        let holder = self.holder_of(backup).await?;
+        let holder = holder.as_ref().unwrap_or(self);
+        let attempt = || holder.restore_once(launcher, backup, target, progress);
         let Err(error) = attempt().await else {
             return Ok(());
         };
-        self.repair_for_read(error).await?;
+        holder.repair_for_read(error).await?;
         attempt().await
     }
 

@@ -65,7 +65,7 @@ impl Repository {
             && error.message.contains("loading snapshot")
         {
             // restic's search for the parent ends at any unreadable snapshot.
-            let backups = self.list().await?.items;
+            let backups = self.snapshots(&[]).await?.items;
             let parent = backups.iter().rfind(|it| tags.0.contains(it));
             let flag = parent.map_or("--force".to_owned(), |it| format!("--parent={}", it.id));
             result = attempt(Some(flag)).await;

@@ -16,7 +16,7 @@ use tokio::net::{TcpStream, lookup_host};
 use tokio::process::Command;
 use tokio::time::{sleep, timeout};
 
-use crate::access::Access;
+use crate::access::{Access, VOLUMES};
 use crate::bucket::Bucket;
 use crate::error::{Error, ErrorKind};
 use crate::fstab::missing_mount;
@@ -29,14 +29,14 @@ const MAX_CONFIG: u64 = 4096;
 /// How many folders beside the location, and how many below it, are searched.
 const MAX_NEARBY: usize = 100;
 /// The folders with a repository's content. An interrupted `init` leaves only a key.
-const CONTENT: [&str; 3] = ["snapshots", "index", "data"];
+const CONTENT: [&str; 4] = ["snapshots", "index", "data", VOLUMES];
 
 /// A store that answers.
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 pub(crate) struct Store {
     pub(crate) access: Access,
     /// Absent for a directory.
-    bucket: Option<Bucket>,
+    pub(crate) bucket: Option<Bucket>,
     /// The digest of the repository's `config`, if it was found.
     pub(crate) config: Option<Digest>,
 }
@@ -73,19 +73,8 @@ impl Store {
     /// Tells restic how to address the store.
     pub(crate) fn configure(&self, command: &mut Command) {
         if let Some(bucket) = &self.bucket {
-            bucket.configure(command);
+            bucket.configure(command, &self.access.folder());
         }
-    }
-
-    /// Moves a file within the repository.
-    pub(crate) async fn rename(&self, from: &str, to: &str) -> Result<(), Error> {
-        if let Some(bucket) = &self.bucket {
-            let [from, to] = [from, to].map(|it| format!("{}/{it}", self.access.folder()));
-            return bucket.rename(&from, &to).await;
-        }
-        let directory = self.access.directory().unwrap_or_default();
-        let [from, to] = [from, to].map(|it| directory.join(it));
-        self.inspect(move || Ok(std::fs::rename(&from, &to)?)).await
     }
 
     /// Checks that nothing suggests a mistake, given that there is no repository.
@@ -94,18 +83,7 @@ impl Store {
             expected, is_used, ..
         } = &self.access;
         let repository = self.access.repository();
-        let has_leftovers = match self.has_leftovers().await {
-            // restic may work with a server that the listing does not.
-            Err(_) if expected.is_accepted => false,
-            result => result?,
-        };
-        // A new repository in its place would make the old one harder to recover.
-        if has_leftovers {
-            let why = format!(
-                "{repository}/config is missing; put it back, or move the other files away"
-            );
-            return Err(Error::new(ErrorKind::Damaged, why));
-        }
+        self.check_has_no_leftovers().await?;
         if expected.is_accepted {
             return Ok(());
         }
@@ -122,6 +100,24 @@ impl Store {
             return Ok(());
         };
         Err(self.unexpected(&why))
+    }
+
+    /// Checks that a folder without `config` has no content. A new repository in its place would
+    /// make the old one harder to recover.
+    pub(crate) async fn check_has_no_leftovers(&self) -> Result<(), Error> {
+        match self.has_leftovers().await {
+            Ok(false) => Ok(()),
+            Ok(true) => {
+                let repository = self.access.repository();
+                let why = format!(
+                    "{repository}/config is missing; put it back, or move the other files away"
+                );
+                Err(Error::new(ErrorKind::Damaged, why))
+            }
+            // restic may work with a server that the listing does not.
+            Err(_) if self.access.expected.is_accepted => Ok(()),
+            Err(error) => Err(error),
+        }
     }
 
     /// Adds the way through to a problem and its fix.
@@ -196,7 +192,7 @@ impl Store {
     }
 
     /// Runs a blocking look at a directory, as the user who accesses the store.
-    async fn inspect<T: Default + Send + 'static>(
+    pub(crate) async fn inspect<T: Default + Send + 'static>(
         &self,
         look: impl Fn() -> Result<T, Error> + Send + 'static,
     ) -> Result<T, Error> {

@@ -28,6 +28,16 @@ pub struct Series {
 }
 
 impl Series {
+    pub(crate) fn of(backup: &Backup) -> Self {
+        Self {
+            cluster: backup.cluster.clone(),
+            object: backup.object.clone(),
+            volume: backup.volume.clone(),
+            slot: backup.slot,
+            role: backup.role.clone(),
+        }
+    }
+
     /// The tags that all of its snapshots have.
     pub(crate) fn selector(&self) -> String {
         let Self {

@@ -7,7 +7,7 @@ use kelson_model::backup_store::REPOSITORY_IDS_SINCE;
 use kelson_model::cluster::CLUSTER;
 use kelson_model::id::Index;
 use kelson_model::object::ObjectKey;
-use kelson_restic::{Access, Error, Expected, Summary};
+use kelson_restic::{Access, Error, Expected, Summary, names_volume};
 use kelson_state::command::{Command, RecordRepository};
 use kelson_state::record::{KnownRepository, Volume};
 use kelson_state::{Reply, State};
@@ -109,6 +109,10 @@ pub(crate) fn blocks_new_volume<'a>(
     store: &str,
     list: &'a BackupList,
 ) -> Option<&'a String> {
+    let is_own = |it: &&String| names_volume(it, &volume.object, &volume.name);
+    if let Some(error) = list.errors.iter().find(is_own) {
+        return Some(error);
+    }
     let error = list.errors.first()?;
     let record = state
         .backups

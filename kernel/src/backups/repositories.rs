@@ -7,6 +7,7 @@ use std::time::Duration;
 use kelson_model::agent::AgentState;
 use kelson_model::backup_spec::BACKUP_STORE;
 use kelson_model::backup_status::{Backup, BackupList};
+use kelson_model::backup_store::REPOSITORY_IDS_SINCE;
 use kelson_model::capability::Capability;
 use kelson_model::cluster::CLUSTER;
 use kelson_model::id::AgentId;
@@ -45,13 +46,32 @@ pub(super) fn agents_for(state: &State, store: &ObjectKey, near: Option<AgentId>
         .into_iter()
         .chain(homes)
         .chain(state.agents.keys().copied());
+    // An agent of the previous release would overlook the repositories of volumes.
+    let agents = state.agents.values();
+    let mut agents = agents.filter(|it| it.state != AgentState::Gone);
+    let needed = match state.cluster_version >= REPOSITORY_IDS_SINCE
+        && agents.any(|it| attribute(it, Capability::TEMPLATE_V5.attribute).is_some())
+    {
+        true => Capability::TEMPLATE_V5,
+        false => Capability::TEMPLATE_V4,
+    };
     let mut seen = BTreeSet::new();
     let able = all.filter_map(|id| state.agents.get(&id)).filter(|it| {
         it.state == AgentState::Ready
-            && attribute(it, Capability::TEMPLATE_V4.attribute).is_some()
+            && attribute(it, needed.attribute).is_some()
             && seen.insert(it.id)
     });
     able.map(|it| it.id).take(MAX_AGENTS).collect()
+}
+
+/// Whether every node could restore a backup from the repository of a volume.
+fn separates_volumes(state: &State) -> bool {
+    let mut ready = state
+        .agents
+        .values()
+        .filter(|it| it.state == AgentState::Ready);
+    state.cluster_version >= REPOSITORY_IDS_SINCE
+        && ready.all(|it| attribute(it, Capability::TEMPLATE_V5.attribute).is_some())
 }
 
 /// Marks the snapshots that follow the last verified one of their series. A running or interrupted
@@ -109,6 +129,7 @@ impl Kernel {
         let (is_used, expected) = expectation(&self.state(), &owner, &access.location);
         Ok(Access {
             store: store.to_owned(),
+            separates_volumes: separates_volumes(&self.state()),
             is_used,
             expected,
             has_known_damage: has_known_damage(&self.state(), &owner),

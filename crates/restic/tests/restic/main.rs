@@ -5,6 +5,7 @@ mod damage;
 mod identity;
 mod s3;
 mod versions;
+mod volumes;
 
 use std::ffi::OsString;
 use std::fs;

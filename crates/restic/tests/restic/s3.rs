@@ -111,7 +111,7 @@ async fn every_request_has_the_session_token_and_an_old_server_gets_the_old_list
     );
 }
 
-fn site_in(store: &S3Store, prefix: &str) -> Site {
+pub(crate) fn site_in(store: &S3Store, prefix: &str) -> Site {
     let mut site = Site::new();
     site.access.location = format!("{}/{}/{prefix}", store.endpoint, store.bucket);
     site.access.access_key.clone_from(&store.access_key);

@@ -39,7 +39,7 @@ impl AwsSigner<'_> {
         utf8_percent_encode(path, ESCAPED_IN_PATH).to_string()
     }
 
-    /// Signs a request without a body, and its `x-amz-` headers.
+    /// Signs a request, with a body that is not a stream, and the headers that S3 requires.
     ///
     /// # Errors
     /// The credentials or the region cannot be sent in a header.
@@ -47,7 +47,8 @@ impl AwsSigner<'_> {
         let seconds = now.duration_since(UNIX_EPOCH).unwrap_or_default().as_secs();
         let time = WallTime(seconds.saturating_mul(1000)).to_string();
         let time = time.replace(['-', ':'], "");
-        let payload = Digest::of(&[]).hex().to_owned();
+        let body = request.body().and_then(|it| it.as_bytes());
+        let payload = Digest::of(body.unwrap_or_default()).hex().to_owned();
         set_header(request, "x-amz-content-sha256", &payload, false)?;
         set_header(request, "x-amz-date", &time, false)?;
         if let Some(token) = self.session_token {
@@ -57,7 +58,7 @@ impl AwsSigner<'_> {
         let (method, url) = (request.method(), request.url());
         let mut signed = BTreeMap::from([("host", url.authority().into())]);
         let all = request.headers().iter();
-        let own = all.filter(|it| it.0.as_str().starts_with("x-amz-"));
+        let own = all.filter(|it| it.0 == "content-md5" || it.0.as_str().starts_with("x-amz-"));
         signed.extend(own.map(|it| (it.0.as_str(), String::from_utf8_lossy(it.1.as_bytes()))));
         let names = Vec::from_iter(signed.keys().copied()).join(";");
         let lines = String::from_iter(signed.iter().map(|it| format!("{}:{}\n", it.0, it.1)));
