@@ -163,7 +163,8 @@ async fn a_copied_renamed_or_missing_folder_hides_no_backup_without_an_error() {
 #[tokio::test]
 async fn a_damaged_snapshot_and_a_missing_pack_are_reported_with_their_volume() {
     let mut site = separating(Site::new());
-    let id = site.save("data", "one").await.unwrap().id;
+    site.save("data", "one").await.unwrap();
+    let id = site.only_backup().await.id;
     site.save("log", "two").await.unwrap();
     let snapshot = site.folder("data").join("snapshots").join(&id);
     fs::rename(&snapshot, site.path("away")).unwrap();
