@@ -11,8 +11,8 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use kelson_model::discovery::{Change, Interest};
+use kelson_model::feature::Feature;
 use kelson_model::id::AgentId;
-use kelson_model::route::EXTENDED_SINCE;
 use kelson_proto::v1::configuration_client::ConfigurationClient;
 use kelson_proto::v1::discovery_client::DiscoveryClient;
 use kelson_proto::{MAX_MESSAGE, v1};
@@ -117,7 +117,7 @@ async fn discover(
         wants_nodes: true,
         known_nodes,
         reports_load: true,
-        route_version: Some(EXTENDED_SINCE),
+        route_version: Some(Feature::ExtendedRoutes.since()),
     });
     let mut client = DiscoveryClient::new(channel).max_decoding_message_size(MAX_MESSAGE);
     let call = Box::pin(client.watch(UnboundedReceiverStream::new(outgoing)));

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
 use kelson_model::discovery::{Change, Interest};
+use kelson_model::feature::Feature;
 use serde_json::Value;
 use tokio::net::UnixStream;
 use tokio::net::unix::{ReadHalf, WriteHalf};
@@ -63,7 +64,7 @@ async fn subscribe(
         wants_nodes: true,
         known_nodes: node.catalog.network().digest(),
         reports_load: true,
-        route_version: Some(kelson_model::route::EXTENDED_SINCE),
+        route_version: Some(Feature::ExtendedRoutes.since()),
     };
     send(&mut writer, &open).await?;
     drop(open);

@@ -5,10 +5,11 @@
 //! module is exported at the root: `workloads/task.rs` is `kelson_model::task`.
 //!
 //! Read [`object`] first (desired state), then [`template`] (what a task runs) and [`task`] (its
-//! status). [`code`] is the registry of error codes.
+//! status). [`code`] is the registry of error codes, and [`feature`] that of cluster versions.
 
 mod api;
 pub mod code;
+pub mod feature;
 mod gitops;
 mod network;
 mod nodes;

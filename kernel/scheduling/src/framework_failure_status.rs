@@ -1,9 +1,10 @@
 //! Reports failing turns in the status of their Framework.
 
+use kelson_model::feature::Feature;
 use kelson_model::framework::FrameworkFailureCause;
 use kelson_scheduler_api::SeatId;
 use kelson_state::State;
-use kelson_state::command::{FailFramework, IsolateWorkload};
+use kelson_state::command::FailFramework;
 use kelson_state::record::Seat;
 
 use crate::round::RoundMemory;
@@ -17,7 +18,7 @@ const STRIKES: u32 = 3;
 pub fn failure_update(state: &State, memory: &RoundMemory, seat: &SeatId) -> Option<FailFramework> {
     let key = &seat.framework;
     let (probation, framework) = (state.probations.get(key), state.frameworks.get(key)?);
-    let is_reported = state.cluster_version >= IsolateWorkload::SINCE && !framework.is_built_in;
+    let is_reported = state.has(Feature::WorkloadIsolation) && !framework.is_built_in;
     if probation.is_none() && !is_reported {
         return None;
     }

@@ -12,6 +12,7 @@ mod retries;
 
 use std::sync::Arc;
 
+use kelson_model::feature::Feature;
 use kelson_model::id::WorkloadId;
 use kelson_scheduler_api::turn_size::TURN_BYTES;
 use kelson_scheduler_api::{Op, SchedulerHost, TurnError, TurnOutcome, TurnRequest};
@@ -50,7 +51,7 @@ impl Symptom {
         // Only aborted turns roll a component back.
         let is_rolled_back =
             result.is_err() && probation.is_some_and(|it| it.counts_failures_in(&seat.namespace));
-        let can_isolate = state.cluster_version >= IsolateWorkload::SINCE
+        let can_isolate = state.has(Feature::WorkloadIsolation)
             && turn.view.hidden.len() < IsolateWorkload::MAX_PER_SEAT
             && !is_rolled_back;
         if !can_isolate {

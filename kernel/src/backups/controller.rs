@@ -7,7 +7,7 @@
 use std::collections::HashMap;
 use std::time::Duration;
 
-use kelson_model::backup_spec::BACKUPS_SINCE;
+use kelson_model::feature::Feature;
 use kelson_restic::Progress;
 use kelson_state::Reply;
 use kelson_state::command::Command;
@@ -33,7 +33,7 @@ pub(crate) async fn run_backups(leader: LeaderTerm) -> LeaderLoopResult {
     let (mut tests, mut testing) = (JoinSet::new(), HashMap::<Id, (TestJob, AbortHandle)>::new());
     while !states.has_stopped() {
         let state = states.latest();
-        if state.cluster_version >= BACKUPS_SINCE {
+        if state.has(Feature::Backups) {
             let has_repository = state.backup_repositories().next().is_some();
             let key = has_repository.then(|| leader.secret_keys().pop()).flatten();
             for job in planner.plan(

@@ -3,8 +3,8 @@
 use std::collections::BTreeSet;
 
 use kelson_model::backup_status::{BackupList, BackupStatus};
-use kelson_model::backup_store::REPOSITORY_IDS_SINCE;
 use kelson_model::cluster::CLUSTER;
+use kelson_model::feature::Feature;
 use kelson_model::id::Index;
 use kelson_model::object::ObjectKey;
 use kelson_restic::{Access, Error, Expected, Summary, names_volume};
@@ -150,7 +150,7 @@ impl Kernel {
             accepted: access.expected.acceptance,
         };
         let is_known = state.backups.get(owner).is_some_and(|it| it.known == known);
-        if is_known || known.id.is_empty() || state.cluster_version < REPOSITORY_IDS_SINCE {
+        if is_known || known.id.is_empty() || !state.has(Feature::RepositoryIds) {
             return;
         }
         drop(state);

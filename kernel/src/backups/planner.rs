@@ -12,8 +12,9 @@ use std::time::Duration;
 use kelson_backoff::Backoff;
 use kelson_model::backup_schedule::{DEFAULT_SCHEDULE, MANUAL, Schedule};
 use kelson_model::backup_status::{BackupProgress, BackupStatus, CompletedBackup};
-use kelson_model::backup_test::{BackupTestStatus, TESTS_SINCE};
+use kelson_model::backup_test::BackupTestStatus;
 use kelson_model::cluster::CLUSTER;
+use kelson_model::feature::Feature;
 use kelson_model::id::{AgentId, Index, VolumeId};
 use kelson_model::object::{Health, ObjectKey};
 use kelson_model::text;
@@ -228,7 +229,7 @@ impl BackupPlanner {
                 queue.extend((!self.is_backing_off(&job, now)).then_some((now, job)));
             } else if status.last.is_none()
                 && status.paused.is_none()
-                && state.cluster_version >= TESTS_SINCE
+                && state.has(Feature::BackupTests)
                 && is_healthy(state, owner, &target)
             {
                 let first = WallTime(now.0.saturating_add(FIRST_BACKUP_DELAY));
@@ -566,7 +567,7 @@ fn refreshed(
     let spec = &target.spec;
     let schedule = match spec.schedule.as_str() {
         MANUAL => "",
-        "" if state.cluster_version >= TESTS_SINCE => DEFAULT_SCHEDULE,
+        "" if state.has(Feature::BackupTests) => DEFAULT_SCHEDULE,
         written => written,
     };
     let mut status = known

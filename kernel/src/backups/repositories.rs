@@ -7,9 +7,9 @@ use std::time::Duration;
 use kelson_model::agent::AgentState;
 use kelson_model::backup_spec::BACKUP_STORE;
 use kelson_model::backup_status::{Backup, BackupList};
-use kelson_model::backup_store::REPOSITORY_IDS_SINCE;
 use kelson_model::capability::Capability;
 use kelson_model::cluster::CLUSTER;
+use kelson_model::feature::Feature;
 use kelson_model::id::AgentId;
 use kelson_model::object::{Namespace, ObjectKey};
 use kelson_model::secret::{SecretName, SecretRef};
@@ -49,7 +49,7 @@ pub(super) fn agents_for(state: &State, store: &ObjectKey, near: Option<AgentId>
     // An agent of the previous release would overlook the repositories of volumes.
     let agents = state.agents.values();
     let mut agents = agents.filter(|it| it.state != AgentState::Gone);
-    let needed = match state.cluster_version >= REPOSITORY_IDS_SINCE
+    let needed = match state.has(Feature::RepositoryIds)
         && agents.any(|it| attribute(it, Capability::TEMPLATE_V5.attribute).is_some())
     {
         true => Capability::TEMPLATE_V5,
@@ -70,7 +70,7 @@ fn separates_volumes(state: &State) -> bool {
         .agents
         .values()
         .filter(|it| it.state == AgentState::Ready);
-    state.cluster_version >= REPOSITORY_IDS_SINCE
+    state.has(Feature::RepositoryIds)
         && ready.all(|it| attribute(it, Capability::TEMPLATE_V5.attribute).is_some())
 }
 

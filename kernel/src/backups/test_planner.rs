@@ -13,9 +13,8 @@ use std::time::Duration;
 use kelson_backoff::Backoff;
 use kelson_model::backup_schedule::MANUAL;
 use kelson_model::backup_status::BackupStatus;
-use kelson_model::backup_test::{
-    BackupTestStatus, CompletedRestore, RestoreResult, RunningTest, TESTS_SINCE,
-};
+use kelson_model::backup_test::{BackupTestStatus, CompletedRestore, RestoreResult, RunningTest};
+use kelson_model::feature::Feature;
 use kelson_model::id::Index;
 use kelson_model::object::ObjectKey;
 use kelson_model::text;
@@ -99,7 +98,7 @@ pub(super) fn refresh(
     (target, restores): (&BackupTarget, &Restores<'_>),
     now: WallTime,
 ) {
-    if state.cluster_version < TESTS_SINCE {
+    if !state.has(Feature::BackupTests) {
         return;
     }
     let test = &mut status.test;

@@ -13,10 +13,9 @@ use std::time::Duration;
 use bytes::Bytes;
 use kelson_model::access::Role;
 use kelson_model::code::Code;
+use kelson_model::feature::Feature;
 use kelson_model::principal::Principal;
-use kelson_model::release::RELEASES_SINCE;
 use kelson_model::request::{Refusal, Submission};
-use kelson_model::soak::VERSIONS_SINCE;
 use kelson_model::time::{ClusterTime, WallTime};
 use kelson_state::authz::{AccessScope, CallerCredential, Requester};
 use kelson_state::command::{Command, RecordAudit};
@@ -26,7 +25,7 @@ use tokio::time::{Instant, sleep, timeout_at};
 use crate::handle::admission::{self, OnDenial};
 use crate::handle::kernel::Kernel;
 use crate::metrics::Stopwatch;
-use crate::storage::codec::{self, group::GROUPS_SINCE};
+use crate::storage::codec;
 use kelson_kernel_raft::{Committed, MAX_PAYLOAD_BYTES, ProposeError};
 use kelson_kernel_runtime::faults::{Bug, has_bug};
 
@@ -212,9 +211,9 @@ impl Kernel {
             // The reconciler does not know the cluster version, and can plan without the list.
             accept
                 .unfinished
-                .take_if(|_| self.state().cluster_version < 5);
+                .take_if(|_| !self.state().has(Feature::UnfinishedRevisions));
         }
-        if self.state().cluster_version < RELEASES_SINCE {
+        if !self.state().has(Feature::Releases) {
             match &mut command {
                 Command::Stage(stage) => stage.objects.iter_mut().for_each(|it| it.commits.clear()),
                 Command::UndoRollout(undo) => {
@@ -271,7 +270,7 @@ impl Kernel {
     ) -> Result<Committed, ProposeError> {
         if let Some(term) = leader_term {
             let member = self.member();
-            return match self.state().cluster_version >= GROUPS_SINCE {
+            return match self.state().has(Feature::GroupCommit) {
                 true => self.group_commit().propose(member, term, payload).await,
                 false => member.propose_in_term(term, payload).await,
             };
@@ -317,13 +316,13 @@ impl Kernel {
             let by_team =
                 (rules.authorize(who, &[Role::Operator], &AccessScope::ClusterWide)).is_err();
             if let Command::SetOverride(set) = &mut entry.command {
-                set.by_team = by_team && state.cluster_version >= 4;
+                set.by_team = by_team && state.has(Feature::TeamOperators);
             }
             entry.command.restrict_to(state.cluster_version);
             let asked = RequestOrigin {
                 rules_revision: state.rules,
                 from: who.from(),
-                by_team: by_team && state.cluster_version >= VERSIONS_SINCE,
+                by_team: by_team && state.has(Feature::SourceTracking),
                 #[cfg(feature = "faults")]
                 member: kelson_model::id::MemberId(
                     match state.cluster_version < kelson_state::version::CLUSTER_VERSION {

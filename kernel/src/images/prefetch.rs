@@ -9,6 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use futures_util::stream::{self, StreamExt as _};
+use kelson_model::feature::Feature;
 use kelson_model::framework::FrameworkSpec;
 use kelson_model::id::AgentId;
 use kelson_model::image_pins::{Delay, SecretFiles};
@@ -29,8 +30,6 @@ use crate::storage::blob_store::MAX_BLOB;
 const CONCURRENT_AGENTS: usize = 32;
 const AGENT_CHECK: Duration = Duration::from_secs(5);
 const COMPONENT_DEADLINE: Duration = Duration::from_secs(600);
-/// Older members cannot read `component.url`.
-const URLS_SINCE: u32 = 3;
 
 type Report<'a> = &'a (dyn Fn(String) + Send + Sync);
 
@@ -165,9 +164,10 @@ impl Kernel {
         let Some((url, digest)) = component.url.zip(digest) else {
             return Ok(());
         };
-        if self.state().cluster_version < URLS_SINCE {
+        if !self.state().has(Feature::ComponentUrls) {
             return Err(Delay::failure(format!(
-                "component.url needs cluster version {URLS_SINCE}; finish the upgrade first"
+                "component.url needs cluster version {}; finish the upgrade first",
+                Feature::ComponentUrls.since()
             )));
         }
         let secret = self

@@ -12,6 +12,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use kelson_model::feature::Feature;
 use kelson_model::framework::{Description, FrameworkFailureCause, FrameworkSpec, Limits};
 use kelson_model::id::Digest;
 use kelson_model::object::{Namespace, ObjectKey};
@@ -303,8 +304,7 @@ async fn install_object(
             Err(error) => Err(format!("{} cannot be read: {error}", wanted.path)),
         };
         if let Err(reason) = checked {
-            // Older members cannot decode `NotCertified`.
-            let cause = match state.cluster_version >= UpgradeFramework::SINCE {
+            let cause = match state.has(Feature::Probation) {
                 true => FrameworkFailureCause::NotCertified,
                 false => FrameworkFailureCause::NotAllowed,
             };

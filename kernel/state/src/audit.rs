@@ -7,6 +7,7 @@
 
 use kelson_model::cluster::ClusterChange;
 use kelson_model::declared::source_key;
+use kelson_model::feature::Feature;
 use kelson_model::object::Namespace;
 use kelson_model::text;
 use kelson_model::volume_transfer::ChangeVolumes;
@@ -15,14 +16,11 @@ use crate::authz::AccessScope;
 use crate::command::{ChangeUpgrade, Command, RecordAudit, RotateCa};
 use crate::state::State;
 
-/// The cluster version from which rows have a tenant.
-const TENANTS_SINCE: u32 = 3;
-
 impl Command {
     /// The top-level namespace that it acts in; empty if it is cluster-wide. A tenant can create
     /// tokens, commit authors and child namespaces at will, so none of those identifies it.
     pub(crate) fn tenant(&self, state: &State) -> String {
-        if state.cluster_version < TENANTS_SINCE {
+        if !state.has(Feature::AuditTenants) {
             return String::new();
         }
         let top = |namespace: Option<&Namespace>| {

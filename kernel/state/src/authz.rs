@@ -19,6 +19,7 @@ use kelson_model::access::{Role, Subject};
 use kelson_model::cluster::ClusterChange;
 use kelson_model::code::Code;
 use kelson_model::declared::{RESERVED_KINDS, is_for_reconciler, source_key};
+use kelson_model::feature::Feature;
 use kelson_model::id::{AgentId, MemberId, TaskId, TokenId};
 use kelson_model::namespace::{NAMESPACE, declared_namespace};
 use kelson_model::object::Namespace;
@@ -507,7 +508,7 @@ impl Command {
                 (Role::Operator, AccessScope::In(namespace))
             }
             Self::CallFramework(call)
-                if state.cluster_version >= 4
+                if state.has(Feature::CanaryAnalysis)
                     && call.verb == crate::command::CallFramework::ANALYSIS =>
             {
                 (Role::Member, AccessScope::ClusterWide)

@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 use kelson_model::agent::AgentState;
 use kelson_model::discovery::{EndpointPort, GROUP_SLOT, HOST_ID, HOST_IP, ScopedName, Subset};
 use kelson_model::endpoints::{EndpointView, ServiceView};
+use kelson_model::feature::Feature;
 use kelson_model::id::TaskId;
 use kelson_model::task::TaskState;
 use kelson_model::task_network::ROUTED;
@@ -14,7 +15,7 @@ use kelson_model::view::Explanation;
 
 use crate::object::Object;
 use crate::record::{Agent, ServiceRecord};
-use crate::state::{SERVICES_SINCE, State, find_template};
+use crate::state::{State, find_template};
 use crate::tasks::TaskRef;
 
 /// Whether an endpoint can take traffic.
@@ -278,7 +279,7 @@ pub fn service_view(state: &State, object: &Object) -> ServiceView {
             "NoPorts",
             "it is not a service: add `ports` to its task template",
         ));
-    } else if state.cluster_version < SERVICES_SINCE {
+    } else if !state.has(Feature::Services) {
         problems.push(line(
             "NoVirtualIp",
             "virtual IPs need cluster version 3: finish the upgrade",
@@ -393,7 +394,7 @@ fn explain_ports(state: &State, object: &Object) -> Option<Explanation> {
         .templates
         .iter()
         .flat_map(|it| &it.ports);
-    (state.cluster_version >= SERVICES_SINCE && ports.all(|it| it.virtual_port().is_none())).then(|| {
+    (state.has(Feature::Services) && ports.all(|it| it.virtual_port().is_none())).then(|| {
         line("NoServicePort", "its virtual IP serves no port: to call it by name, set `servicePort` on one of its ports")
     })
 }

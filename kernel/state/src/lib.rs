@@ -10,7 +10,8 @@
 //! The same entries must produce the same state on every member. The crate therefore uses no I/O,
 //! clock, randomness, unordered map or float: the proposer puts the time, client ID and principal
 //! into the [`Entry`]. Members run different releases during an upgrade, so a new stored field or a
-//! change in what `apply` does needs a new cluster [`version`].
+//! change in what `apply` does needs a new cluster [`version`], and a row in
+//! [`kelson_model::feature`].
 //!
 //! # Layers
 //!

@@ -3,18 +3,17 @@
 //! Leaving the digest out would change the hashes that schedulers have stored, and restart tasks
 //! at an upgrade. They therefore keep seeing its first value, while agents get the current one.
 
+use kelson_model::feature::Feature;
 use kelson_model::secret::SECRET_REF;
 use kelson_model::spec::Spec;
 use kelson_model::template_reader::TemplateReader;
 use serde_json::Value;
 
-/// The cluster version from which a rotation keeps the tasks.
-const SINCE: u32 = 4;
-
 /// Gives the pull secrets of `spec` the digests that they have in `previous`. Returns whether that
 /// changed any.
 pub(crate) fn hide_rotation(spec: &mut Value, previous: &Spec, reader: TemplateReader<'_>) -> bool {
-    if reader.version < SINCE || !previous.text().contains("pullSecret") {
+    if !Feature::PullSecretRotation.is_in(reader.version) || !previous.text().contains("pullSecret")
+    {
         return false;
     }
     let pointers = |spec: &Value| {

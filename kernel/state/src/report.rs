@@ -19,6 +19,7 @@ use kelson_model::cluster::CLUSTER;
 use kelson_model::declared;
 use kelson_model::declared::{declares_source, is_for_reconciler};
 use kelson_model::drift::{DriftItem, DriftState, Severity};
+use kelson_model::feature::Feature;
 use kelson_model::framework::FrameworkFailureCause;
 use kelson_model::id::Digest;
 use kelson_model::namespace::{NAMESPACE, declared_namespace};
@@ -30,7 +31,6 @@ use kelson_model::report::{
     SourceStatus, Standing, StatusReport, StopRow, TaskCounts, TaskRow, WORKLOADS_ISOLATED,
 };
 use kelson_model::resources::Resources;
-use kelson_model::route::ROUTES_SINCE;
 use kelson_model::source::SourceRecord;
 use kelson_model::task::{CheckState, TaskState};
 use kelson_model::time::WallTime;
@@ -179,7 +179,7 @@ fn route_health(
     object: &Object,
 ) -> (Health, Option<String>, Option<String>, Option<RolloutState>) {
     let status = &object.status;
-    let (health, reason, message) = if state.cluster_version < ROUTES_SINCE {
+    let (health, reason, message) = if !state.has(Feature::Routes) {
         let message = "Routes need cluster version 3; finish the upgrade of all members";
         (Health::Progressing, "ClusterVersion", message)
     } else if status.generation != object.generation {

@@ -26,6 +26,7 @@ mod clock;
 mod config;
 mod default_readiness;
 mod drift_size_limits;
+mod features;
 mod isolation;
 mod journal;
 mod lookup_index;
@@ -128,13 +129,10 @@ pub use self::seat_budgets::BudgetUsage;
 pub(crate) use self::snapshot_builder::{HeadRow, StateBuilder};
 pub use self::task_index::Counts;
 pub(crate) use self::tokens::invalid_token;
-pub(crate) use self::virtual_ips::SERVICES_SINCE;
-pub(crate) use self::volumes::VOLUMES_SINCE;
 pub use self::workloads::desired_count;
 pub(crate) use self::workloads::{
     counts_first_only, find_template, next_attempt, predecessor, template_of,
 };
-pub(crate) use seat_budgets::ISOLATION_SINCE;
 
 /// Identifies one row of the state.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -372,8 +370,7 @@ impl From<Records> for State {
     /// Rebuilds the derived data for a snapshot that lacks it. Every row counts as changed by the
     /// snapshot's last entry.
     fn from(mut records: Records) -> Self {
-        number_events(&mut records.events);
-        backfill_objects(&mut records.objects);
+        records.backfill();
         share_specifications(&mut records.objects);
         records.tasks.set_changed(records.index);
         let journal = Journal::beginning_at(&records);
@@ -664,33 +661,6 @@ fn share_specifications(objects: &mut OrdMap<ObjectKey, Arc<Object>>) {
     for key in duplicated {
         if let Some(object) = objects.get_mut(&key) {
             Arc::make_mut(object).share_spec();
-        }
-    }
-}
-
-/// Fills in the fields that records from older versions lack.
-fn backfill_objects(objects: &mut OrdMap<ObjectKey, Arc<Object>>) {
-    let completed: Vec<Arc<Object>> = objects
-        .values()
-        .filter_map(|object| object.backfilled())
-        .map(Arc::new)
-        .collect();
-    for object in completed {
-        objects.insert(object.key.clone(), object);
-    }
-}
-
-/// Numbers the events of each entry, because older snapshots do not store their positions.
-fn number_events(events: &mut Vector<Arc<Event>>) {
-    let mut before: Option<(Index, u32)> = None;
-    for event in events.iter_mut() {
-        let place = match before {
-            Some((index, place)) if index == event.index => event.place.max(place + 1),
-            Some(_) | None => event.place,
-        };
-        before = Some((event.index, place));
-        if event.place != place {
-            Arc::make_mut(event).place = place;
         }
     }
 }

@@ -1,6 +1,7 @@
 //! The cluster version that this binary supports, and the checks against it.
 
 use kelson_model::code::Code;
+use kelson_model::feature::Feature;
 use kelson_model::framework::Description;
 use kelson_model::request::Refusal;
 use kelson_model::template::list_pointer;
@@ -31,13 +32,10 @@ pub fn binary_too_old(message: impl Into<String>) -> Refusal {
     refusal(Code::BinaryTooOld, message, hint)
 }
 
-/// The cluster version that added template lists, declared sources, secrets and `drift revert`.
-pub(crate) const SINCE: u32 = 2;
-
-/// Why a framework with template lists must wait for an upgrade: a member without list support
-/// would find no templates in its workloads.
+/// Why a framework with template lists must wait until the cluster version is raised.
 pub fn template_lists_unsupported(state: &State, description: &Description) -> Option<String> {
     let mut pointers = description.kinds.iter().flat_map(|kind| &kind.templates);
-    let waits = state.cluster_version < SINCE && pointers.any(|it| list_pointer(it).is_some());
-    waits.then(|| format!("it has lists of templates, which require cluster version {SINCE}"))
+    let waits = !state.has(Feature::TemplateLists) && pointers.any(|it| list_pointer(it).is_some());
+    let since = Feature::TemplateLists.since();
+    waits.then(|| format!("it has lists of templates, which require cluster version {since}"))
 }

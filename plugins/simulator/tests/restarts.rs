@@ -2,12 +2,13 @@
 #![expect(clippy::unwrap_used, clippy::indexing_slicing, reason = "tests")]
 
 use kelson_model::agent::{AgentDescription, AgentState, Devices, PortRange};
+use kelson_model::feature::Feature;
 use kelson_model::id::{AgentId, TaskId};
 use kelson_model::node_health::{ConditionKind, NodeCondition};
 use kelson_model::quantity::{Bytes, MilliCpus, Millis};
 use kelson_model::request::{CordonAgent, Request};
 use kelson_model::resources::Resources;
-use kelson_model::restart::{RESTARTS_SINCE, RestartPolicy};
+use kelson_model::restart::RestartPolicy;
 use kelson_model::task::{Exit, ExitCause, TaskState, TaskStatus};
 use kelson_model::time::WallTime;
 use kelson_model::volume::VOLUMES_ATTRIBUTE;
@@ -24,7 +25,7 @@ const DB: &str = "Stateful/db";
 
 /// Deploys a workload, then raises the cluster version under its running tasks.
 fn upgraded(name: &str, spec: &Value) -> World {
-    let mut world = World::at_version(Way::Restored, 0, RESTARTS_SINCE - 1);
+    let mut world = World::at_version(Way::Restored, 0, Feature::Restarts.since() - 1);
     for name in ["m1", "m2"] {
         let description = AgentDescription {
             name: name.to_owned(),

@@ -13,7 +13,7 @@ use kelson_kernel::backup::{
 };
 use kelson_kernel::raft::RaftError;
 use kelson_model::backup::{BackupReport, BackupRestored, BackupSaved};
-use kelson_model::backup_spec::BACKUPS_SINCE;
+use kelson_model::feature::Feature;
 use kelson_model::report::API_VERSION;
 use kelson_model::request::{FinishRestore, Request};
 use kelson_model::text::pluralize;
@@ -213,7 +213,7 @@ pub(crate) async fn run(arguments: &Snapshot, context: &Context) -> Result<Exit>
         }
         SnapshotAction::Restore(arguments) => {
             let restored = restore(arguments).await?;
-            if restored.before.cluster_version < 3 {
+            if !Feature::StartHolds.is_in(restored.before.cluster_version) {
                 eprint_line(
                     "warning: a snapshot below cluster version 3 holds no tasks; \
                      rejoin the agents that were added after the backup first",
@@ -326,7 +326,7 @@ async fn restore(arguments: &Restore) -> Result<BackupRestored> {
         }
     };
     if arguments.all_lost
-        && verify_backup(file).map_err(to_failure)?.0.cluster_version < BACKUPS_SINCE
+        && !Feature::Backups.is_in(verify_backup(file).map_err(to_failure)?.0.cluster_version)
     {
         let failure = Failure::usage("this snapshot is too old for --all-lost");
         return Err(failure

@@ -11,9 +11,6 @@ use crate::object::ObjectKey;
 use crate::quantity::Millis;
 use crate::time::{ClusterTime, WallTime};
 
-/// The cluster version that records soaks, rolled-back releases and what a user saw.
-pub const VERSIONS_SINCE: u32 = 5;
-
 /// The soak of an environment's versions.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]

@@ -13,8 +13,6 @@ use serde_json::Value;
 use crate::object::{Namespace, ObjectKey, is_valid_name};
 use crate::template::Protocol;
 
-/// The cluster version that adds network policy.
-pub const POLICY_SINCE: u32 = 4;
 /// Starts the problem that a proxy reports while its rules are not current.
 pub const ENFORCEMENT_PROBLEM: &str = "cannot enforce network policy";
 

@@ -12,8 +12,6 @@ use serde::{Deserialize, Serialize};
 use crate::quantity::Millis;
 use crate::template::{Check, CommandCheck};
 
-/// The cluster version that adds role checks.
-pub const ROLES_SINCE: u32 = 4;
 /// The longest silence on a stream of claims. An empty line fills it.
 pub const HEARTBEAT: Duration = Duration::from_secs(1);
 

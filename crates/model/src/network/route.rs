@@ -15,10 +15,6 @@ use crate::spec::Spec;
 
 /// The kind. A framework that defines a kind of this name takes precedence.
 pub const ROUTE: &str = "Route";
-/// The cluster version since which Routes are served.
-pub const ROUTES_SINCE: u32 = 3;
-/// The cluster version since which Routes have filters, access rules, pools and TCP listeners.
-pub const EXTENDED_SINCE: u32 = 4;
 /// The host that matches every request which no other host matches.
 pub const ANY_HOST: &str = "*";
 /// The JSON pointer at which a Route names the secret of its certificate.
@@ -294,7 +290,7 @@ impl RouteSpec {
         urls.collect()
     }
 
-    /// The first field in use that needs [`EXTENDED_SINCE`].
+    /// The first field in use that needs [`crate::feature::Feature::ExtendedRoutes`].
     pub fn extended_field(&self) -> Option<&'static str> {
         let rules = self.rules.iter().flat_map(|it| {
             [

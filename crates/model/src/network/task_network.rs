@@ -14,8 +14,6 @@ use crate::object::is_valid_name;
 use crate::policy::{AllowList, Policy};
 use crate::spec::Spec;
 
-/// The cluster version that adds task addresses.
-pub const TASK_NETWORK_SINCE: u32 = 4;
 /// The start of the name of a tunnel device.
 pub const TUNNEL_PREFIX: &str = "kelson-";
 /// The bytes that WireGuard adds to a packet. VXLAN adds fewer.

@@ -6,6 +6,8 @@ use std::fmt;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+use crate::feature::Feature;
+
 /// How many peers each node probes, besides those whose endpoints it uses.
 pub const PEER_SAMPLE: usize = 8;
 
@@ -69,9 +71,13 @@ impl ConditionKind {
         )
     }
 
-    /// The first cluster version that stores it.
-    pub fn since(self) -> u32 {
-        if self < Self::AddressLost { 4 } else { 5 }
+    /// The feature that a cluster needs to store it.
+    pub fn feature(self) -> Feature {
+        if self < Self::AddressLost {
+            Feature::NodeHealth
+        } else {
+            Feature::ExtendedNodeConditions
+        }
     }
 }
 

@@ -9,8 +9,6 @@ use crate::object::Namespace;
 use crate::task_security::{TaskSecurity, Violation, programs};
 use crate::template::{Run, TaskTemplate};
 
-/// The cluster version that adds grants.
-pub const GRANTS_SINCE: u32 = 4;
 /// Stands for every capability.
 pub const ALL: &str = "ALL";
 /// The Linux capabilities, indexed by their numbers.

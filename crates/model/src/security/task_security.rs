@@ -10,8 +10,6 @@ use serde::{Deserialize, Serialize};
 use crate::grants::Grants;
 use crate::template::{NetworkMode, Run, SandboxLevel, TaskTemplate};
 
-/// The cluster version that adds the rules.
-pub const SECURITY_SINCE: u32 = 3;
 /// Among the unenforced limits of a task, marks one that started as root before that was forbidden.
 pub const RUNS_AS_ROOT: &str = "allowRoot: none";
 

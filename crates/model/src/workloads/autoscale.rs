@@ -14,8 +14,6 @@ use crate::quantity::Millis;
 use crate::resources::Amount;
 use crate::time::{WallTime, rfc3339};
 
-/// The cluster version that introduced autoscaling.
-pub const AUTOSCALE_SINCE: u32 = 4;
 /// The JSON pointer of the policy in a specification.
 pub const POINTER: &str = "/autoscale";
 /// The schema annotation with which a kind opts in.

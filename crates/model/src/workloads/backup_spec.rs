@@ -10,10 +10,6 @@ use crate::spec::Spec;
 
 /// The kind that names a place for the backups of its namespace.
 pub const BACKUP_STORE: &str = "BackupStore";
-/// The cluster version that adds backups.
-pub const BACKUPS_SINCE: u32 = 4;
-/// The cluster version that loads dumps, masks data and treats volumes as units.
-pub const LOADS_SINCE: u32 = 5;
 /// The path of `backup` in the registry of template fields.
 pub const TEMPLATE_FIELD: &str = "volumes.*.backup";
 

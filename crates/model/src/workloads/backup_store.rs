@@ -7,9 +7,6 @@ use crate::object::ObjectKey;
 use crate::secret::SecretRef;
 use crate::spec::Spec;
 
-/// The cluster version that adds session tokens, and remembers the IDs of repositories.
-pub const REPOSITORY_IDS_SINCE: u32 = 5;
-
 /// Accepts whatever a store's location holds now: another repository than before, or none.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]

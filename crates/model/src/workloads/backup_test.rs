@@ -8,9 +8,6 @@ use crate::object::ObjectKey;
 use crate::quantity::Millis;
 use crate::time::WallTime;
 
-/// The cluster version that adds restore tests, the default schedule and `schedule: manual`.
-pub const TESTS_SINCE: u32 = 5;
-
 /// How the backups of a volume or of the control plane are tested.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]

@@ -6,8 +6,6 @@ use serde_json::Value;
 use crate::quantity::{Bytes, MilliCpus, ParseQuantityError};
 use crate::template::TaskTemplate;
 
-/// The cluster version that adds limits.
-pub const LIMITS_SINCE: u32 = 4;
 const NONE: &str = "none";
 
 /// The `limits` field of a template.

@@ -13,14 +13,12 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
 
 use crate::autoscale;
+use crate::feature::Feature;
 use crate::id::{Digest, Revision};
 use crate::principal::Principal;
 use crate::secret::{SECRET_REF, secret_pointers};
 use crate::spec::{Spec, find};
 use crate::template_reader::TemplateReader;
-
-/// The cluster version that introduced releases. Below it, every specification is one.
-pub const RELEASES_SINCE: u32 = 5;
 
 /// The schema annotation that lists a kind's own fields which belong to a release.
 const RELEASE_FIELDS: &str = "x-kelson-release";
@@ -145,13 +143,13 @@ impl TemplateReader<'_> {
     /// Whether the tasks of two specifications run the same, apart from the values of secrets.
     pub fn is_same_release(&self, one: &Spec, other: &Spec) -> bool {
         one == other
-            || self.version >= RELEASES_SINCE
+            || Feature::Releases.is_in(self.version)
                 && self.release_digest(one) == self.release_digest(other)
     }
 
     /// Whether their releases differ at most in resources, limits, placement and how tasks stop.
     pub fn has_same_programs(&self, one: &Spec, other: &Spec) -> bool {
-        if self.version < RELEASES_SINCE {
+        if !Feature::Releases.is_in(self.version) {
             return one == other;
         }
         let (mut bounded, from) = (one.value(), other.value());
@@ -180,7 +178,7 @@ impl TemplateReader<'_> {
 
     /// Of the target's release, only the template fields in `merged` can change.
     fn merge(&self, [target, base, current]: [&Spec; 3], merged: &[&str]) -> Spec {
-        if self.version < RELEASES_SINCE {
+        if !Feature::Releases.is_in(self.version) {
             return target.clone();
         }
         let (target, current) = (target.value(), current.value());

@@ -17,8 +17,6 @@ use crate::quantity::Millis;
 use crate::spec::find;
 use crate::template::{list_pointer, template_pointers};
 
-/// The cluster version that adds restarts in place.
-pub const RESTARTS_SINCE: u32 = 4;
 /// The schema annotation by which a kind opts in.
 const ANNOTATION: &str = "x-kelson-restart-in-place";
 

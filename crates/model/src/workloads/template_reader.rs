@@ -10,13 +10,13 @@ use serde_json::Value;
 
 use crate::backup_spec;
 use crate::capability::Capability;
+use crate::feature::Feature;
 use crate::framework::KindDescription;
 use crate::placement::Constraint;
 use crate::spec::find;
-use crate::task_network::{ROUTED, TASK_NETWORK_SINCE};
+use crate::task_network::ROUTED;
 use crate::template::{MAX_TEMPLATES, TaskTemplate, template_pointers};
 use crate::template_fields::{FIELDS, Field};
-use crate::volume::SHARED_VOLUMES_SINCE;
 
 /// The `$ref` by which a kind's schema includes the template.
 const TEMPLATE: &str = "urn:kelson:template";
@@ -110,7 +110,7 @@ impl<'a> TemplateReader<'a> {
             let resolver = template.as_ref().ok().and_then(Capability::for_resolver);
             let network = template.as_ref().ok().and_then(Capability::for_network);
             let filter = template.as_ref().ok().and_then(Capability::for_port_filter);
-            let storage = (self.version >= SHARED_VOLUMES_SINCE
+            let storage = (Feature::SharedVolumes.is_in(self.version)
                 && template
                     .iter()
                     .any(TaskTemplate::has_nested_or_unmounted_volume))
@@ -123,10 +123,10 @@ impl<'a> TemplateReader<'a> {
                 .map(|it| it.needs)
                 .chain(driver)
                 .chain(resolver)
-                .chain(interpolation.filter(|_| self.version >= 4))
+                .chain(interpolation.filter(|_| Feature::Interpolation.is_in(self.version)))
                 .chain(storage)
-                .chain(filter.filter(|_| self.version >= 5))
-                .chain(network.filter(|_| self.version >= TASK_NETWORK_SINCE))
+                .chain(filter.filter(|_| Feature::PortFilters.is_in(self.version)))
+                .chain(network.filter(|_| Feature::TaskNetwork.is_in(self.version)))
                 .chain(template.iter().flat_map(Capability::for_dependencies))
                 .collect();
             all.extend(own.iter().copied());
@@ -183,10 +183,11 @@ impl<'a> TemplateReader<'a> {
             .into_iter()
             .flatten();
         let mut template = TaskTemplate::from_spec(&template, "")?;
-        if self.version < 5 {
+        if !Feature::DeclinedImageCopies.is_in(self.version) {
             template.unset_declined_copies();
         }
-        if self.version < SHARED_VOLUMES_SINCE && volumes.any(|it| it.get("path").is_none()) {
+        if !Feature::SharedVolumes.is_in(self.version) && volumes.any(|it| it.get("path").is_none())
+        {
             return Err("missing field `path`".to_owned());
         }
         Ok(template)

@@ -10,8 +10,6 @@ use crate::quantity::Bytes;
 /// The kind of a volume that the workloads of a namespace share. Its data is the volume of slot 0
 /// with the object's name.
 pub const VOLUME: &str = "Volume";
-/// The cluster version that adds that kind, and volumes without a path.
-pub const SHARED_VOLUMES_SINCE: u32 = 4;
 
 /// The attribute of agents that support volumes; its value describes how tasks access them. Older
 /// agents would silently ignore volumes.

@@ -8,9 +8,6 @@ use crate::principal::Principal;
 use crate::release::{CommitRef, ReleaseView};
 use crate::time::{WallTime, rfc3339};
 
-/// The cluster version that introduced workload records.
-pub const RECORDS_SINCE: u32 = 4;
-
 /// What created a generation.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]

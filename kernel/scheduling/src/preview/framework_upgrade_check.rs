@@ -8,13 +8,14 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use kelson_model::feature::Feature;
 use kelson_model::id::Digest;
 use kelson_model::object::{Health, Namespace, ObjectKey};
 use kelson_model::prune_guard::PruneCounts;
 use kelson_model::{prune_guard, text};
 use kelson_scheduler_api::{ForkTurns, SeatId};
 use kelson_state::State;
-use kelson_state::command::{Command, InstallFramework, UpgradeFramework};
+use kelson_state::command::{Command, InstallFramework};
 use kelson_state::object::Object;
 use kelson_state::record::{DryRun, SeatPrediction};
 
@@ -41,7 +42,7 @@ pub struct Verdict {
 /// version.
 pub fn replaced<'a>(state: &'a State, install: &InstallFramework) -> Option<&'a Digest> {
     let is_upgraded = !install.is_built_in
-        && state.cluster_version >= UpgradeFramework::SINCE
+        && state.has(Feature::Probation)
         && !state.is_rollback_target(&install.key, &install.component);
     let active = state.frameworks.get(&install.key)?.component.as_ref()?;
     (is_upgraded && *active != install.component).then_some(active)

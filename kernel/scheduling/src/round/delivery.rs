@@ -9,11 +9,11 @@
 
 use std::collections::VecDeque;
 
+use kelson_model::feature::Feature;
 use kelson_model::id::{Digest, Index};
 use kelson_model::time::ClusterTime;
 use kelson_scheduler_api::TurnError;
 use kelson_state::State;
-use kelson_state::command::IsolateWorkload;
 use kelson_state::record::Seat;
 
 use super::PlannedTurn;
@@ -151,7 +151,7 @@ impl DeliveryState {
     pub(super) fn batch_end(&self, state: &State, seat: &Seat) -> Option<Index> {
         let whole = seat.delivery_cutoff();
         let pause = self.message_backoff.as_ref();
-        let Some(pause) = pause.filter(|_| state.cluster_version >= IsolateWorkload::SINCE) else {
+        let Some(pause) = pause.filter(|_| state.has(Feature::WorkloadIsolation)) else {
             return whole.filter(|_| !self.drops_messages());
         };
         let entries = || seat.messages.range(..=whole.unwrap_or(state.index));

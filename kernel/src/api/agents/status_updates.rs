@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use kelson_model::agent::AgentState;
+use kelson_model::feature::Feature;
 use kelson_model::id::TaskId;
 use kelson_model::node_health::NodeCondition;
 use kelson_model::session::SessionEnd;
@@ -166,7 +167,7 @@ impl UpdateRecorder {
         let (state, agent) = (self.kernel.state(), self.session.agent);
         let known = state.agents.get(&agent).and_then(|it| it.proxy.as_deref());
         // The agent repeats its report, which covers an upgrade and a stale read here.
-        if state.cluster_version < 3 || known == Some(&report) {
+        if !state.has(Feature::ProxyReports) || known == Some(&report) {
             return Ok(());
         }
         let command = RecordProxy {
@@ -181,7 +182,7 @@ impl UpdateRecorder {
         let state = self.kernel.state();
         let conditions = health.conditions.iter().filter_map(|json| {
             let it: NodeCondition = serde_json::from_str(json).ok()?;
-            (it.kind.since() <= state.cluster_version).then(|| NodeCondition {
+            state.has(it.kind.feature()).then(|| NodeCondition {
                 kind: it.kind,
                 reason: truncate(it.reason),
                 message: truncate(it.message),
@@ -201,7 +202,7 @@ impl UpdateRecorder {
             .and_then(|it| it.health.clone())
             .unwrap_or_default();
         // The agent repeats its report, which covers an upgrade and a stale read here.
-        if state.cluster_version < 4
+        if !state.has(Feature::NodeHealth)
             || known.reported == command.conditions && known.probes == command.probes
         {
             return Ok(());

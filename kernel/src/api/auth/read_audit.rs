@@ -8,6 +8,7 @@ use std::net::IpAddr;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use kelson_model::feature::Feature;
 use kelson_model::object::{Namespace, ObjectKey};
 use kelson_model::principal::Principal;
 use kelson_state::Reply;
@@ -44,7 +45,7 @@ impl ReadAudit {
     }
 
     pub(crate) async fn record(&self, kernel: &Kernel, who: &Requester, read: Read) {
-        if kernel.state().cluster_version < RecordAudit::READS_SINCE {
+        if !kernel.state().has(Feature::ReadAudit) {
             return;
         }
         let (principal, now) = (Principal::new("anonymous", "api"), Instant::now());

@@ -7,9 +7,10 @@ use axum::body::Bytes;
 use axum::extract::State as Shared;
 use axum::http::StatusCode;
 use kelson_model::access::Role;
-use kelson_model::backup_spec::{BACKUP_STORE, LOADS_SINCE};
+use kelson_model::backup_spec::BACKUP_STORE;
 use kelson_model::backup_status::Backup;
 use kelson_model::code::Code;
+use kelson_model::feature::Feature;
 use kelson_model::id::Index;
 use kelson_model::object::{Namespace, ObjectKey};
 use kelson_model::principal::Principal;
@@ -306,7 +307,7 @@ fn restored_object(
         backup: it.id.clone(),
         origin: (it.file.is_some() || it.object.namespace != key.namespace || mask.is_some())
             .then(|| origin(it, mask))
-            .filter(|_| state.cluster_version >= LOADS_SINCE),
+            .filter(|_| state.has(Feature::DumpLoads)),
     });
     RestoredObject {
         object: key.clone(),

@@ -7,9 +7,9 @@
 
 use std::collections::BTreeSet;
 
-use kelson_model::backup_spec::LOADS_SINCE;
 use kelson_model::backup_status::CompletedBackup;
 use kelson_model::capability::Capability;
+use kelson_model::feature::Feature;
 use kelson_model::id::Index;
 use kelson_model::object::ObjectKey;
 use kelson_model::time::WallTime;
@@ -59,7 +59,7 @@ pub(super) fn companions(state: &State, job: &BackupJob) -> Vec<BackupJob> {
     let agent = job.agent.and_then(|it| state.agents.get(&it));
     let is_able =
         agent.is_some_and(|it| attribute(it, Capability::TEMPLATE_V5.attribute).is_some());
-    if state.cluster_version < LOADS_SINCE || !is_able {
+    if !state.has(Feature::DumpLoads) || !is_able {
         return Vec::new();
     }
     let slots = |it: &BackupTarget| BTreeSet::from_iter(it.volumes.iter().map(|it| it.slot));

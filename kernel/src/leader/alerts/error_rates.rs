@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use futures_util::{StreamExt as _, stream};
 use kelson_model::agent::AgentState;
+use kelson_model::feature::Feature;
 use kelson_model::id::AgentId;
 use kelson_model::object::ObjectKey;
 use kelson_proto::StreamError;
@@ -139,7 +140,7 @@ pub(super) async fn poll(kernel: &Kernel, rates: watch::Sender<ErrorRates>) -> I
 }
 
 fn ingress_nodes(state: &State) -> BTreeSet<AgentId> {
-    if state.cluster_version < 4 || state.routes().next().is_none() {
+    if !state.has(Feature::Alerts) || state.routes().next().is_none() {
         return BTreeSet::new();
     }
     let nodes = state.agents.values().filter(|agent| {

@@ -13,6 +13,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use kelson_model::alert::AlertSeverity;
+use kelson_model::feature::Feature;
 use kelson_model::history::Happening;
 use kelson_model::id::Index;
 use kelson_model::object::{Health, ObjectKey};
@@ -90,7 +91,7 @@ struct Monitor {
 impl Monitor {
     fn pass(&mut self, state: &State, wall: WallTime, now: Instant) -> Vec<AlertTransition> {
         self.wall = wall;
-        if state.cluster_version < 4 {
+        if !state.has(Feature::Alerts) {
             return Vec::new();
         }
         let before = self.before.replace(state.clone());

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use kelson_model::feature::Feature;
 use kelson_model::object::{Health, ObjectKey};
 use kelson_model::pool::AcmeIssuer;
 use kelson_model::route::{ANY_HOST, RouteSpec};
@@ -12,7 +13,7 @@ use kelson_state::record::IssuedCertificate;
 use super::acme::{self, Issued};
 use super::condition::Condition;
 use super::jobs::{Jobs, Work};
-use super::order_backoff::{FAILURES_SINCE, host_key};
+use super::order_backoff::host_key;
 use super::tls_key_delivery::Origin;
 
 /// How long before its expiry a certificate from a secret is reported.
@@ -109,7 +110,7 @@ impl<'a> Certificates<'a> {
             self.state.acme.get(&copy).is_some_and(|it| {
                 it.directory == source && it.certificate.as_ref() == Some(&valid)
             });
-        if !is_copied && self.state.cluster_version >= FAILURES_SINCE {
+        if !is_copied && self.state.has(Feature::CertificateRecords) {
             self.jobs.want(&copy, Work::Retain(secret, valid));
         }
         Ok((until.0 - self.now.0 < WARNING_MILLIS).then(|| {
@@ -206,7 +207,7 @@ impl<'a> Certificates<'a> {
                 || it.failure.as_ref().is_some_and(|it| self.now < it.retry_at)
         });
         for (host, record) in &*failures {
-            if self.state.cluster_version >= FAILURES_SINCE
+            if self.state.has(Feature::CertificateRecords)
                 && self.state.acme.get(host) != Some(record)
             {
                 self.jobs.want(host, Work::Store(Some(record.clone())));

@@ -6,8 +6,9 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use kelson_model::feature::Feature;
 use kelson_model::object::{Health, ObjectKey};
-use kelson_model::route::{ROUTE, ROUTES_SINCE, RouteSpec};
+use kelson_model::route::{ROUTE, RouteSpec};
 use kelson_state::State;
 use kelson_state::command::{Command, RecordRouteStatuses};
 use kelson_state::object::Status;
@@ -56,7 +57,7 @@ pub(crate) async fn run_routes(kernel: LeaderTerm) {
 
 fn pass(kernel: &LeaderTerm, state: &State, jobs: &mut Jobs) -> Vec<(ObjectKey, Status)> {
     let mut changed = Vec::new();
-    if state.cluster_version < ROUTES_SINCE {
+    if !state.has(Feature::Routes) {
         return changed;
     }
     let mut by_pool = BTreeMap::new();

@@ -14,8 +14,6 @@ use kelson_trust::AcmeError;
 
 use super::acme::Order;
 
-/// The cluster version that stores failures, and certificates from secrets.
-pub(super) const FAILURES_SINCE: u32 = 4;
 const HOUR: u64 = 3_600_000;
 /// The longest `Retry-After` that is believed.
 const MAX_RETRY_AFTER: u64 = 14 * 24 * HOUR;

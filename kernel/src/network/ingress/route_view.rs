@@ -6,8 +6,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use kelson_model::discovery::{Change, ScopedName};
+use kelson_model::feature::Feature;
 use kelson_model::id::AgentId;
-use kelson_model::route::{EXTENDED_SINCE, RouteSpec};
+use kelson_model::route::RouteSpec;
 use kelson_state::State;
 use kelson_state::authz::Requester;
 
@@ -16,7 +17,7 @@ use kelson_state::authz::Requester;
 pub(crate) struct IngressNode {
     pub(super) who: Requester,
     agent: Option<AgentId>,
-    /// Whether its proxy understands the fields of [`EXTENDED_SINCE`].
+    /// Whether its proxy understands the fields of [`Feature::ExtendedRoutes`].
     pub(crate) is_current: bool,
 }
 
@@ -30,7 +31,7 @@ impl IngressNode {
         Self {
             who,
             agent,
-            is_current: route_version >= Some(EXTENDED_SINCE),
+            is_current: route_version >= Some(Feature::ExtendedRoutes.since()),
         }
     }
 

@@ -5,8 +5,6 @@
 
 use super::CodecError;
 
-/// The cluster version that introduced groups.
-pub(crate) const GROUPS_SINCE: u32 = 4;
 const FIRST_BYTE: u8 = 3;
 /// An upper bound on the bytes that a group adds for each part.
 pub(crate) const BYTES_PER_PART: usize = 1 + size_of::<u32>();

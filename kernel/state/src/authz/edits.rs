@@ -1,5 +1,6 @@
 //! What a manual edit changes, which decides the role that it needs and what Policies see.
 
+use kelson_model::feature::Feature;
 use kelson_model::namespace::NAMESPACE;
 use kelson_model::object::ObjectKey;
 use kelson_model::request::SetField;
@@ -70,5 +71,5 @@ fn needs_route_grant(state: &State, set: &SetField) -> bool {
                 || new.iter().any(|url| old.iter().all(|it| it.1 != url.1)),
         )
     };
-    state.cluster_version >= 4 && gains() == Some(true)
+    state.has(Feature::ExtendedRoutes) && gains() == Some(true)
 }

@@ -2,6 +2,7 @@
 
 use kelson_model::access::Role;
 use kelson_model::declared::{RESERVED_KINDS, source_name};
+use kelson_model::feature::Feature;
 use kelson_model::object::ObjectKey;
 use kelson_model::overrides::{Order, Override, SetOverride};
 use kelson_model::reason::HoldReason;
@@ -39,7 +40,8 @@ pub(super) fn for_confirmation(state: &State, confirm: &Confirm) -> (Role, Acces
         is_pinned
             && source.holds.iter().any(|it| {
                 (matches!(it.reason, HoldReason::PruneGuard | HoldReason::PruneConfirm)
-                    || it.reason == HoldReason::Destructive && state.cluster_version >= 5)
+                    || it.reason == HoldReason::Destructive
+                        && state.has(Feature::TeamConfirmations))
                     && !it
                         .objects
                         .iter()

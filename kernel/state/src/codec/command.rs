@@ -1,9 +1,9 @@
 //! The registry of commands: their tags, encoding versions and required cluster versions.
 
 use kelson_model::code::Code;
+use kelson_model::feature::Feature;
 use kelson_model::outlook::Outlook;
 use kelson_model::request::Refusal;
-use kelson_model::soak::VERSIONS_SINCE;
 
 use super::error::CodecError;
 use super::reader::Reader;
@@ -228,7 +228,7 @@ impl Command {
 
     /// Drops the fields that only inform checks which the cluster version does not make yet.
     pub fn restrict_to(&mut self, cluster_version: u32) {
-        if cluster_version >= VERSIONS_SINCE {
+        if Feature::SourceTracking.is_in(cluster_version) {
             return;
         }
         if let Self::SetOverride(set) = self {

@@ -1,26 +1,18 @@
 //! Rejects specification fields that the cluster version does not support.
 //!
-//! A specification is stored as JSON, so codec versions do not cover it. An older member would
-//! ignore such a field or fail to parse the template, and its state would diverge.
+//! A specification is stored as JSON, so codec versions do not cover it. Under an older cluster
+//! version, `apply` would ignore such a field or fail to parse the template.
 
-use kelson_model::autoscale::AUTOSCALE_SINCE;
 use kelson_model::backup_schedule::MANUAL;
-use kelson_model::backup_spec::{BACKUPS_SINCE, LOADS_SINCE};
-use kelson_model::backup_store::REPOSITORY_IDS_SINCE;
-use kelson_model::backup_test::TESTS_SINCE;
 use kelson_model::capability::Capability;
 use kelson_model::cluster::CLUSTER;
 use kelson_model::code::Code;
-use kelson_model::declared::{Tenancy, declares_source};
-use kelson_model::grants::GRANTS_SINCE;
-use kelson_model::limits::LIMITS_SINCE;
+use kelson_model::declared::declares_source;
+use kelson_model::feature::Feature;
 use kelson_model::namespace::NAMESPACE;
 use kelson_model::object::ObjectKey;
 use kelson_model::request::{Refusal, SetField};
-use kelson_model::route::{EXTENDED_SINCE, ROUTES_SINCE, RouteSpec};
-use kelson_model::task_network::TASK_NETWORK_SINCE;
-use kelson_model::task_security::SECURITY_SINCE;
-use kelson_model::volume::SHARED_VOLUMES_SINCE;
+use kelson_model::route::RouteSpec;
 use kelson_model::volume_transfer::ChangeVolumes;
 use serde_json::Value;
 
@@ -28,7 +20,7 @@ use super::template_fields::newer_field;
 use crate::command::{Command, RecordAudit, set_at};
 use crate::reply::refusal;
 use crate::state::State;
-use crate::version::{CLUSTER_VERSION, SINCE};
+use crate::version::CLUSTER_VERSION;
 
 /// Rejects a command that sets a field which the cluster version does not have.
 pub(super) fn check_spec_fields(command: &Command, state: &State) -> Result<(), Refusal> {
@@ -43,18 +35,18 @@ pub(super) fn check_spec_fields(command: &Command, state: &State) -> Result<(), 
         action @ (RecordAudit::ShowSecret(_) | RecordAudit::CreateKey(_) | RecordAudit::DropKey(_)),
     ) = command
     {
-        return require(state, SINCE, action.name());
+        return require(state, Feature::Secrets, action.name());
     }
     if let Command::RecordAudit(action) = command
         && action.is_read()
     {
-        return require(state, RecordAudit::READS_SINCE, action.name());
+        return require(state, Feature::ReadAudit, action.name());
     }
     if let Command::RecordAudit(action @ RecordAudit::ExportKeys) = command {
-        return require(state, RecordAudit::EXPORT_SINCE, action.name());
+        return require(state, Feature::KeyExport, action.name());
     }
     if let Command::RecordAudit(action @ RecordAudit::ReadDump(_)) = command {
-        return require(state, LOADS_SINCE, action.name());
+        return require(state, Feature::DumpLoads, action.name());
     }
     if let Command::ChangeVolumes(ChangeVolumes::Restore(request)) = command
         && (!request.dependencies.is_empty()
@@ -62,12 +54,12 @@ pub(super) fn check_spec_fields(command: &Command, state: &State) -> Result<(), 
     {
         return require(
             state,
-            LOADS_SINCE,
+            Feature::DumpLoads,
             "a restore with commands or dependencies",
         );
     }
     if matches!(command, Command::SetField(set) if set.is_revert()) {
-        return require(state, SINCE, "'drift revert'");
+        return require(state, Feature::DriftRevert, "'drift revert'");
     }
     if let Command::SetField(set) = command
         && let Some(spec) = spec_after(state, set)
@@ -85,27 +77,27 @@ fn spec_after(state: &State, set: &SetField) -> Option<Value> {
 }
 
 fn check(state: &State, key: &ObjectKey, spec: &Value) -> Result<(), Refusal> {
-    // An older member would let a declared source change any object.
+    let require_field =
+        |feature, field: &str| require(state, feature, &format!("'{field}' of {key}"));
     if declares_source(&key.kind) {
-        require(state, SINCE, &format!("'kind' of {key}"))?;
+        require_field(Feature::DeclaredSources, "kind")?;
         if (key.kind == CLUSTER || key.kind == NAMESPACE) && spec.get("network").is_some() {
-            require(state, TASK_NETWORK_SINCE, &format!("'network' of {key}"))?;
+            require_field(Feature::TaskNetwork, "network")?;
         }
         for field in ["/may/tcpPorts", "/may/authUrls", "/may/backupUrls"] {
             if spec.pointer(field).is_some() {
-                require(state, EXTENDED_SINCE, &format!("'{field}' of {key}"))?;
+                require_field(Feature::ExtendedRoutes, field)?;
             }
         }
         if spec.pointer("/may/hostAccess").is_some() {
-            let field = format!("'/may/hostAccess' of {key}");
-            require(state, Tenancy::HOST_ACCESS_SINCE, &field)?;
+            require_field(Feature::HostAccess, "/may/hostAccess")?;
         }
     }
     if spec.get("autoscale").is_some() && state.autoscaled_count(key).is_some() {
-        require(state, AUTOSCALE_SINCE, &format!("'autoscale' of {key}"))?;
+        require_field(Feature::Autoscaling, "autoscale")?;
     }
     if state.is_shared_volume(key) && spec.get("size").is_some() {
-        require(state, SHARED_VOLUMES_SINCE, &format!("'kind' of {key}"))?;
+        require_field(Feature::SharedVolumes, "kind")?;
     }
     for field in [
         "/backup/dump/load",
@@ -113,13 +105,13 @@ fn check(state: &State, key: &ObjectKey, spec: &Value) -> Result<(), Refusal> {
         "/backup/mask",
     ] {
         if state.is_shared_volume(key) && spec.pointer(field).is_some() {
-            require(state, LOADS_SINCE, &format!("'{field}' of {key}"))?;
+            require_field(Feature::DumpLoads, field)?;
         }
     }
     if state.is_backup_store(key) && spec.pointer("/password/secretRef").is_some() {
-        require(state, BACKUPS_SINCE, &format!("'kind' of {key}"))?;
+        require_field(Feature::Backups, "kind")?;
     }
-    // An older leader would report `manual` as an invalid schedule, and take no test.
+    // A leader of version 4 would report `manual` as an invalid schedule, and take no test.
     let places = state.template_reader(key).pointers(spec);
     let volumes = places
         .iter()
@@ -131,75 +123,74 @@ fn check(state: &State, key: &ObjectKey, spec: &Value) -> Result<(), Refusal> {
         .filter_map(|it| it.get("backup"))
     {
         if backup.get("schedule").is_some_and(|it| it == MANUAL) {
-            require(state, TESTS_SINCE, &format!("'schedule: manual' of {key}"))?;
+            require_field(Feature::BackupTests, "schedule: manual")?;
         }
         if backup.get("test").is_some() {
-            require(state, TESTS_SINCE, &format!("'backup.test' of {key}"))?;
+            require_field(Feature::BackupTests, "backup.test")?;
         }
     }
     if state.is_backup_store(key) && spec.pointer("/credentials/sessionToken").is_some() {
-        require(
-            state,
-            REPOSITORY_IDS_SINCE,
-            &format!("'sessionToken' of {key}"),
-        )?;
+        require_field(Feature::RepositoryIds, "sessionToken")?;
     }
     if state.is_route(key)
         && let Ok(route) = RouteSpec::from_spec(&spec.clone().into())
     {
-        require(state, ROUTES_SINCE, &format!("'kind' of {key}"))?;
+        require_field(Feature::Routes, "kind")?;
         if let Some(field) = route.extended_field() {
-            require(state, EXTENDED_SINCE, &format!("'{field}' of {key}"))?;
+            require_field(Feature::ExtendedRoutes, field)?;
         }
     }
     if key.kind == NAMESPACE && spec.get("security").is_some() {
-        require(state, SECURITY_SINCE, &format!("'security' of {key}"))?;
+        require_field(Feature::TaskSecurity, "security")?;
     }
-    for (kind, field, since) in [
-        (NAMESPACE, "/security/grants", GRANTS_SINCE),
-        (CLUSTER, "/backup", BACKUPS_SINCE),
-        (NAMESPACE, "/maxLimits", LIMITS_SINCE),
-        ("AgentPool", "/ingress/acme/profile", 5),
-        ("Service", "/restart/policy", 4),
-        ("Service", "/startOrder", 4),
-        ("Daemon", "/update/onFailure", 4),
+    for (kind, field, feature) in [
+        (NAMESPACE, "/security/grants", Feature::Grants),
+        (CLUSTER, "/backup", Feature::Backups),
+        (NAMESPACE, "/maxLimits", Feature::Limits),
+        ("AgentPool", "/ingress/acme/profile", Feature::AcmeProfiles),
+        ("Service", "/restart/policy", Feature::Restarts),
+        ("Service", "/startOrder", Feature::StartOrder),
+        ("Daemon", "/update/onFailure", Feature::DaemonRollback),
     ] {
         if key.kind == kind && spec.pointer(field).is_some() {
-            require(state, since, &format!("'{field}' of {key}"))?;
+            require_field(feature, field)?;
         }
     }
-    if state.cluster_version < 4 {
+    if !state.has(Feature::Interpolation) {
         let mut templates = state.template_reader(key).read(spec).into_iter().flatten();
         if templates.any(|it| Capability::for_interpolation(&it).is_some()) {
             require(
                 state,
-                4,
+                Feature::Interpolation,
                 &format!("expanding a secret or ${{NAME:url}} in {key}"),
             )?;
         }
     }
     for field in ["/component/url", "/component/pullSecret"] {
         if key.kind == "Framework" && spec.pointer(field).is_some() {
-            require(state, 3, &format!("'{field}' of {key}"))?;
+            require_field(Feature::ComponentUrls, field)?;
         }
     }
-    // An older member would publish the endpoints that are on standby.
     let steps = spec.pointer("/update/steps").and_then(Value::as_array);
     let holds_traffic = |step: &Value| step.get("holdTraffic") == Some(&Value::Bool(true));
     if key.kind == "Service" && steps.is_some_and(|it| it.iter().any(holds_traffic)) {
-        require(state, EXTENDED_SINCE, &format!("'holdTraffic' of {key}"))?;
+        require_field(Feature::ExtendedRoutes, "holdTraffic")?;
     }
     let has_analysis = |step: &Value| step.get("analysis").is_some();
     if key.kind == "Service" && steps.is_some_and(|it| it.iter().any(has_analysis)) {
-        require(state, 4, &format!("'analysis' of {key}"))?;
+        require_field(Feature::CanaryAnalysis, "analysis")?;
     }
     match newer_field(spec, state.template_reader(key)) {
-        Some((field, since)) => require(state, since, &format!("'{field}' of {key}")),
+        Some((field, since)) => require_version(state, since, &format!("'{field}' of {key}")),
         None => Ok(()),
     }
 }
 
-fn require(state: &State, since: u32, what: &str) -> Result<(), Refusal> {
+fn require(state: &State, feature: Feature, what: &str) -> Result<(), Refusal> {
+    require_version(state, feature.since(), what)
+}
+
+fn require_version(state: &State, since: u32, what: &str) -> Result<(), Refusal> {
     let version = state.cluster_version;
     if since <= version {
         return Ok(());

@@ -1,6 +1,7 @@
 //! Encodings of tasks, status updates and seats.
 
-use kelson_model::restart::{RESTARTS_SINCE, RestartStage, Restarts};
+use kelson_model::feature::Feature;
+use kelson_model::restart::{RestartStage, Restarts};
 use kelson_model::task::{CheckState, Exit, ExitCause, StopReason, TaskState, TaskStatus};
 use kelson_scheduler_api::{CallAnswer, Message};
 
@@ -105,10 +106,10 @@ impl Form for RecordStatuses {
                 exit.put(to);
             }
             if let Some(restarts) = &status.restarts {
-                if to.level() < RESTARTS_SINCE {
+                if !Feature::Restarts.is_in(to.level()) {
                     to.refuse(CodecError::NotYet {
                         what: "restarts",
-                        since: RESTARTS_SINCE,
+                        since: Feature::Restarts.since(),
                         version: to.level(),
                     });
                 }
@@ -181,7 +182,7 @@ fn status_of(row: [u64; 8], from: &mut Reader<'_>) -> Result<TaskStatus, CodecEr
     let pid = u32::try_from(pid).map_err(|_| CodecError::Number)?;
     let is_canonical = |bit: u64, number: u64| has(bit) || number == 0;
     if flags > READY | PID | STARTED | EXIT | RESTARTS
-        || has(RESTARTS) && from.level() < RESTARTS_SINCE
+        || has(RESTARTS) && !Feature::Restarts.is_in(from.level())
         || !is_canonical(PID, u64::from(pid))
         || !is_canonical(STARTED, started)
     {

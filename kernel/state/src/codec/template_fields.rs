@@ -4,6 +4,7 @@
 //! set to another value. Later ones are in [`kelson_model::template_fields`].
 
 use kelson_model::capability::Capability;
+use kelson_model::feature::Feature;
 use kelson_model::secret::SECRET_REF;
 use kelson_model::template::TaskTemplate;
 use kelson_model::template_reader::TemplateReader;
@@ -27,38 +28,61 @@ pub(super) fn newer_field<'a>(
         let shared = template
             .iter()
             .any(|it| it.ports.iter().any(|port| it.shares_number(port)));
-        let later = later.chain(shared.then_some(("one port for TCP and UDP", 4)));
+        let later = later.chain(shared.then_some((
+            "one port for TCP and UDP",
+            Feature::SharedPortNumbers.since(),
+        )));
         let is_nested = TaskTemplate::from_spec(spec, &place)
             .is_ok_and(|it| it.has_nested_or_unmounted_volume());
-        let later =
-            later.chain(is_nested.then_some(("a volume without a path, or with a nested path", 4)));
+        let later = later.chain(is_nested.then_some((
+            "a volume without a path, or with a nested path",
+            Feature::SharedVolumes.since(),
+        )));
         let filter = template.as_ref().ok().and_then(Capability::for_port_filter);
-        let later = later.chain(filter.map(|_| ("`publish` in the node's network", 5)));
+        let later = later.chain(filter.map(|_| {
+            (
+                "`publish` in the node's network",
+                Feature::PortFilters.since(),
+            )
+        }));
         let second = template
             .ok()
             .and_then(|it| of_version_2(&it, spec.pointer(&place)?));
-        let mut used = later.chain(second.map(|name| (name, 2)));
+        let mut used = later.chain(second.map(|(name, feature)| (name, feature.since())));
         used.find(|(_, since)| *since > reader.version)
     })
 }
 
-fn of_version_2<'a>(template: &TaskTemplate, written: &'a Value) -> Option<&'a str> {
+fn of_version_2<'a>(template: &TaskTemplate, written: &'a Value) -> Option<(&'a str, Feature)> {
     let fields = [
-        ("placement", !template.placement.is_default()),
-        ("volumes", !template.volumes.is_empty()),
-        (SECRET_REF, template.run.secrets().next().is_some()),
-        ("priority", !template.priority.is_default()),
+        (
+            "placement",
+            Feature::Placement,
+            !template.placement.is_default(),
+        ),
+        ("volumes", Feature::Volumes, !template.volumes.is_empty()),
+        (
+            SECRET_REF,
+            Feature::Secrets,
+            template.run.secrets().next().is_some(),
+        ),
+        (
+            "priority",
+            Feature::Priorities,
+            !template.priority.is_default(),
+        ),
     ];
     let field = fields
         .into_iter()
-        .find_map(|(name, is_set)| is_set.then_some(name));
+        .find_map(|(name, feature, is_set)| is_set.then_some((name, feature)));
     field.or_else(|| {
-        // An older member rejects an unknown resource even if its amount is zero.
+        // An unknown resource counts even if its amount is zero.
         let mut names = written
             .get("resources")?
             .as_object()?
             .keys()
             .map(String::as_str);
-        names.find(|name| !ALWAYS.contains(name))
+        let name = names.find(|name| !ALWAYS.contains(name))?;
+        Some((name, Feature::CustomResources))
     })
 }

@@ -6,6 +6,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use kelson_model::feature::Feature;
 use kelson_model::id::{AgentId, Index, TaskId, WorkloadId};
 use kelson_scheduler_api::refusal::{RefusalCode, RefusalDetails, RefusedOp};
 use kelson_scheduler_api::{
@@ -35,9 +36,6 @@ numbers!(RefusalCode, "code of a refusal" {
     0 = Other, 1 = NotOffered, 2 = Unknown, 3 = Over, 4 = Quarantined, 5 = NoPlace,
     6 = NamespaceLimit, 7 = Beyond,
 });
-
-/// The cluster version from which a launch can override its environment and resources.
-const LAUNCH_OVERRIDES_SINCE: u32 = 2;
 
 /// The kinds of operations.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -81,7 +79,7 @@ impl Kind {
             | Self::SetGoodGeneration
             | Self::Quarantine
             | Self::Note => 0,
-            Self::Reply | Self::Send => 2,
+            Self::Reply | Self::Send => Feature::TaskMessages.since(),
         }
     }
 
@@ -298,7 +296,7 @@ impl FieldCodec<Vec<Operation>> for Columns {
                 operations.push(row.operation()?);
             }
         }
-        if from.level() >= LAUNCH_OVERRIDES_SINCE {
+        if Feature::LaunchOverrides.is_in(from.level()) {
             take_launch_overrides(&mut operations, from)?;
         }
         Ok(operations)
@@ -322,11 +320,11 @@ fn put_launch_overrides(operations: &[Operation], to: &mut Writer) {
         has_overrides.then_some((place, environment, resources))
     });
     let launches: Vec<_> = launches.collect();
-    if to.level() < LAUNCH_OVERRIDES_SINCE {
+    if !Feature::LaunchOverrides.is_in(to.level()) {
         if !launches.is_empty() {
             to.refuse(CodecError::NotYet {
                 what: "the environment or size of a launch",
-                since: LAUNCH_OVERRIDES_SINCE,
+                since: Feature::LaunchOverrides.since(),
                 version: to.level(),
             });
         }
@@ -433,15 +431,13 @@ impl FieldCodec<Vec<StateWrite>> for Columns {
     }
 }
 
-/// The level from which a demand row has `agent`, `choices` and `spares_others`.
-const PINNED_SINCE: u32 = 2;
-
-/// The level from which a demand row can be a gang.
-const GANGS_SINCE: u32 = 2;
-
 /// The number of columns of a demand row at a level.
 fn demand_width(level: u32) -> usize {
-    if level >= PINNED_SINCE { 10 } else { 7 }
+    if Feature::PinnedDemands.is_in(level) {
+        10
+    } else {
+        7
+    }
 }
 
 impl FieldCodec<Vec<Demand>> for Columns {
@@ -449,10 +445,10 @@ impl FieldCodec<Vec<Demand>> for Columns {
         let level = to.level();
         let is_new =
             |demand: &Demand| demand.agent.is_some() || demand.choices > 0 || demand.spares_others;
-        if level < PINNED_SINCE && value.iter().any(is_new) {
+        if !Feature::PinnedDemands.is_in(level) && value.iter().any(is_new) {
             to.refuse(CodecError::NotYet {
                 what: "what a demand asks of agents",
-                since: PINNED_SINCE,
+                since: Feature::PinnedDemands.since(),
                 version: level,
             });
         }
@@ -467,7 +463,7 @@ impl FieldCodec<Vec<Demand>> for Columns {
         let count = from.count(width)?;
         let rows = take_columns(count, width, from)?.into_iter();
         let mut rows = rows.map(demand_of).collect::<Result<Vec<Demand>, _>>()?;
-        if from.level() >= GANGS_SINCE {
+        if Feature::Gangs.is_in(from.level()) {
             take_gangs(&mut rows, from)?;
         }
         Ok(rows)
@@ -480,11 +476,11 @@ fn put_gangs(rows: &[Demand], to: &mut Writer) {
     let places = rows.iter().enumerate();
     let gangs = places.filter_map(|(place, row)| Some((place, row.together?)));
     let gangs: Vec<(usize, GangSpec)> = gangs.collect();
-    if to.level() < GANGS_SINCE {
+    if !Feature::Gangs.is_in(to.level()) {
         if !gangs.is_empty() {
             to.refuse(CodecError::NotYet {
                 what: "a demand for tasks that start together",
-                since: GANGS_SINCE,
+                since: Feature::Gangs.since(),
                 version: to.level(),
             });
         }

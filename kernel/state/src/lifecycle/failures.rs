@@ -1,9 +1,10 @@
 //! Decides which exits are failures and which launches are restarts, and records the evidence.
 
+use kelson_model::feature::Feature;
 use kelson_model::id::WorkloadId;
 use kelson_model::task::{CheckState, Exit, ExitCause, StopReason, TaskState};
 use kelson_model::text;
-use kelson_model::workload_record::{FailureCause, RECORDS_SINCE, TaskFailure};
+use kelson_model::workload_record::{FailureCause, TaskFailure};
 
 use crate::context::Context;
 use crate::state::{RestartPolicies, State, predecessor};
@@ -76,7 +77,7 @@ pub(super) fn count_replacement(
     template_id: u64,
 ) -> u32 {
     let previous = predecessor(state, workload, slot, template_id)
-        .filter(|it| it.template_id() == template_id && state.cluster_version >= RECORDS_SINCE);
+        .filter(|it| it.template_id() == template_id && state.has(Feature::WorkloadRecords));
     let Some(previous) = previous else {
         return 0;
     };

@@ -5,10 +5,8 @@
 
 use std::collections::BTreeSet;
 
-use kelson_model::autoscale::AUTOSCALE_SINCE;
 use kelson_model::id::Index;
 use kelson_model::object::ObjectKey;
-use kelson_model::template_fields::Field;
 
 use crate::context::Context;
 use crate::object::Object;
@@ -135,28 +133,4 @@ pub(crate) fn bind_objects(state: &mut State, kinds: &BTreeSet<String>) {
         object.row_changed = Index(0);
         state.put_object(object);
     }
-}
-
-/// Rereads the templates that use fields added after the cluster version `before`. An object that
-/// arrives before its framework is accepted without a check of those fields.
-pub(crate) fn bind_new_fields(state: &mut State, before: u32) {
-    let is_new = |field: &Field| before < field.since && field.since <= state.cluster_version;
-    let affected = state.objects.values().filter(|object| {
-        let (reader, spec) = (state.template_reader(&object.key), object.spec.value());
-        let places = reader.pointers(&spec);
-        let starts_autoscaling = before < AUTOSCALE_SINCE
-            && state.cluster_version >= AUTOSCALE_SINCE
-            && spec.get("autoscale").is_some();
-        // Version 4 stores a template without `copyImage: false`.
-        let declines_copy = before < 5
-            && state.cluster_version >= 5
-            && object.spec.text().contains(r#""copyImage":false"#);
-        starts_autoscaling
-            || declines_copy
-            || places
-                .iter()
-                .any(|place| reader.used(&spec, place).iter().any(is_new))
-    });
-    let kinds = affected.map(|object| object.key.kind.clone()).collect();
-    bind_objects(state, &kinds);
 }

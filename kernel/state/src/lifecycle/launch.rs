@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use kelson_model::agent::AgentState;
+use kelson_model::feature::Feature;
 use kelson_model::id::{AgentId, TaskId, WorkloadId};
 use kelson_model::task_network::GROUP;
 use kelson_scheduler_api::refusal::{OpRejection, RefusalCode};
@@ -21,8 +22,6 @@ use crate::port_allocation::allocate_ports;
 use crate::state::{State, next_attempt};
 use crate::tasks::{Draft, Shape};
 
-/// The cluster version from which a launch without an offer has its own refusal code.
-const OFFERS_SINCE: u32 = 2;
 /// One page, the minimum in a manifest. The node rounds a lower limit down to 0.
 const MIN_MEMORY: u64 = 4096;
 
@@ -102,7 +101,7 @@ pub(crate) fn launch(
         return Err(RefusalCode::Beyond.because(reason));
     }
     let taken = spec.resources.capped_at(resources);
-    if agent == NOT_OFFERED && state.cluster_version >= OFFERS_SINCE {
+    if agent == NOT_OFFERED && state.has(Feature::NotOffered) {
         return Err(RefusalCode::NotOffered.because(format!(
             "slot {slot}: its offer is for another generation or template, or for fewer tasks"
         )));

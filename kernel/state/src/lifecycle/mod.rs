@@ -7,6 +7,7 @@ mod frameworks;
 mod launch;
 pub(crate) mod loads;
 mod lost_tasks;
+mod migrations;
 mod node_health;
 mod objects;
 mod removal;
@@ -29,11 +30,11 @@ pub(crate) use self::eviction::{
 };
 pub use self::frameworks::deletion_blocker;
 pub(crate) use self::frameworks::{
-    after_entry, bind_new_fields, bind_objects, delete_unused_frameworks, is_terminating, kinds_of,
-    objects_of,
+    after_entry, bind_objects, delete_unused_frameworks, is_terminating, kinds_of, objects_of,
 };
 pub(crate) use self::launch::{Launch, launch};
 pub(crate) use self::lost_tasks::{live_on, mark_lost};
+pub(crate) use self::migrations::migrate;
 pub(crate) use self::node_health::update_health;
 pub(crate) use self::objects::{check_source_count, remove_object, set_object, transfer_object};
 pub use self::removal::is_in_ordered_removal;

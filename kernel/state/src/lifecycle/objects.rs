@@ -7,11 +7,12 @@ use kelson_model::declared;
 use kelson_model::declared::{
     ENVIRONMENT, MAX_SOURCES, OnRemove, SOURCE, SourcePermissions, SourceSpec, declares_source,
 };
+use kelson_model::feature::Feature;
 use kelson_model::history::{Change, Happening, Operation, Outcome};
 use kelson_model::id::{Index, Revision};
 use kelson_model::object::{DesiredObject, ObjectKey, PrunePolicy};
 use kelson_model::overrides::{Order, Override};
-use kelson_model::release::{CommitRef, RELEASES_SINCE};
+use kelson_model::release::CommitRef;
 use kelson_model::request::Refusal;
 use kelson_model::source::SourceRecord;
 use kelson_model::spec::Spec;
@@ -85,7 +86,8 @@ pub(crate) fn set_object(
     if let Some(seat) = &seat {
         state.ensure_seat(seat);
     }
-    let is_revert = spec == accepted && !is_revived && (!is_new || version < RELEASES_SINCE);
+    let is_revert =
+        spec == accepted && !is_revived && (!is_new || !Feature::Releases.is_in(version));
     let commits = desired.commits.get(..CommitRef::MAX_PER_CHANGE);
     let commits = commits.unwrap_or(&desired.commits);
     if is_changed && is_revert {
@@ -93,7 +95,7 @@ pub(crate) fn set_object(
     } else if is_changed || spec != accepted {
         // That includes a manual edit that git adopts.
         object.record_origin(version, context, GenerationCause::Commit);
-        if version >= RELEASES_SINCE {
+        if Feature::Releases.is_in(version) {
             object.record_commits(previous, commits);
         }
         match (good, pinned) {

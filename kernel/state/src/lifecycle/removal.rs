@@ -8,6 +8,7 @@
 use std::collections::BTreeSet;
 
 use kelson_model::agent::AgentState;
+use kelson_model::feature::Feature;
 use kelson_model::id::TaskId;
 use kelson_model::object::ObjectKey;
 use kelson_model::task::StopReason;
@@ -18,9 +19,6 @@ use crate::context::Context;
 use crate::state::State;
 use crate::tasks::TaskRef;
 
-/// The cluster version that introduced ordered removal. All members must decide alike.
-const ORDERED_SINCE: u32 = 2;
-
 fn live_tasks<'a>(state: &'a State, key: &ObjectKey) -> Vec<TaskRef<'a>> {
     let workload = state.objects.get(key).and_then(|object| object.workload);
     workload.map_or_else(Vec::new, |it| state.live_tasks_of(it).collect())
@@ -29,7 +27,7 @@ fn live_tasks<'a>(state: &'a State, key: &ObjectKey) -> Vec<TaskRef<'a>> {
 /// Whether an object is removed and its scheduler is responsible for stopping its tasks.
 pub fn is_in_ordered_removal(state: &State, key: &ObjectKey) -> bool {
     let is_removed = state.objects.get(key).is_some_and(|it| it.is_removed);
-    if !is_removed || state.cluster_version < ORDERED_SINCE {
+    if !is_removed || !state.has(Feature::OrderedRemoval) {
         return false;
     }
     let framework = state.framework_for(&key.kind, &key.namespace);

@@ -3,14 +3,14 @@
 use std::sync::Arc;
 
 use kelson_model::code::Code;
+use kelson_model::feature::Feature;
 use kelson_model::id::WorkloadId;
 use kelson_model::object::RolloutState;
 use kelson_model::overrides::Order;
-use kelson_model::release::RELEASES_SINCE;
 use kelson_model::request::Refusal;
 use kelson_model::rollback::{RestoredField, UndoPlan};
 use kelson_model::spec::Spec;
-use kelson_model::workload_record::{GenerationCause, RECORDS_SINCE, WorkloadRevision};
+use kelson_model::workload_record::{GenerationCause, WorkloadRevision};
 
 use super::spec_diff::changed_fields;
 use crate::context::Context;
@@ -86,7 +86,7 @@ pub(crate) fn checked_target<'a>(
         )
     };
     let use_git = "revert the commit, or roll back its source with `kelson rollback`";
-    if state.cluster_version < RECORDS_SINCE {
+    if !state.has(Feature::WorkloadRecords) {
         return Err(refused("this needs cluster version 4", use_git));
     }
     if object.workload.is_none() || object.is_removed || object.lifecycle.hook.is_some() {
@@ -104,7 +104,7 @@ pub(crate) fn checked_target<'a>(
             )
         })
     };
-    let has_releases = state.cluster_version >= RELEASES_SINCE;
+    let has_releases = state.has(Feature::Releases);
     let mut target = match to {
         UndoTarget::Previous => previous()?,
         UndoTarget::Stable if !is_rolling_out(state, object) => {
@@ -247,7 +247,7 @@ pub(super) fn pinned_release(
         .sources
         .get(object.source.as_ref()?)?
         .pin(context.wall)?;
-    if state.cluster_version < RECORDS_SINCE
+    if !state.has(Feature::WorkloadRecords)
         || !matches!(pin.order, Order::Pin(_))
         || object.revision.as_ref() != Some(pinned)
     {

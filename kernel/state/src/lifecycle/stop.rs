@@ -1,6 +1,6 @@
 //! Orders a task to stop.
 
-use kelson_model::backup_spec::LOADS_SINCE;
+use kelson_model::feature::Feature;
 use kelson_model::id::TaskId;
 use kelson_model::task::StopReason;
 
@@ -32,7 +32,7 @@ pub(crate) fn order_stop(
         let mut all = state.active_transfers();
         // A task that waits for its restore is no longer tied to the volumes.
         let agent = state.agents.get(&task.agent());
-        state.cluster_version >= LOADS_SINCE && agent.is_some_and(|it| it.drain.is_none())
+        state.has(Feature::DumpLoads) && agent.is_some_and(|it| it.drain.is_none())
             || all.any(|it| {
                 state
                     .tasks_of_slots(&it.slots)

@@ -6,9 +6,10 @@ use kelson_model::address_range::AddressRange;
 use kelson_model::agent::AgentState;
 use kelson_model::cluster::CLUSTER;
 use kelson_model::code::Code;
+use kelson_model::feature::Feature;
 use kelson_model::node_health::{ConditionKind, NodeCondition};
 use kelson_model::request::Refusal;
-use kelson_model::task_network::{Block, NetworkSettings, PUBLIC_KEY, ROUTED, TASK_NETWORK_SINCE};
+use kelson_model::task_network::{Block, NetworkSettings, PUBLIC_KEY, ROUTED};
 
 use super::node_health::update_health;
 use crate::context::Context;
@@ -23,10 +24,7 @@ const ENCRYPT: &str = "run a current agent as root, with nftables, the wireguard
 
 /// Turns task addresses on in a cluster that has nothing to stay compatible with.
 pub(crate) fn enable_by_default(state: &mut State) {
-    if state.cluster_version >= TASK_NETWORK_SINCE
-        && state.agents.is_empty()
-        && state.objects.is_empty()
-    {
+    if state.has(Feature::TaskNetwork) && state.agents.is_empty() && state.objects.is_empty() {
         state.put_task_network(TaskNetwork {
             settings: NetworkSettings::default(),
 
@@ -62,7 +60,7 @@ pub(crate) fn default_range_beside(
 /// # Errors
 /// The entry declares settings that would break the cluster.
 pub(crate) fn settle_task_network(state: &mut State, context: &Context) -> Result<(), Refusal> {
-    if state.take_stale_settings() && state.cluster_version >= TASK_NETWORK_SINCE {
+    if state.take_stale_settings() && state.has(Feature::TaskNetwork) {
         let (old, settings) = (state.task_network(), wanted_settings(state)?);
         if settings != old.settings {
             state.put_task_network(TaskNetwork { settings, ..old });

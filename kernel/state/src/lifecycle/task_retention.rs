@@ -9,6 +9,7 @@
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
+use kelson_model::feature::Feature;
 use kelson_model::id::{TaskId, WorkloadId};
 use kelson_model::task::TaskState;
 use kelson_scheduler_api::RETAINED_TERMINATED_PER_SLOT;
@@ -18,8 +19,6 @@ use crate::record::{RETAINED_FORGOTTEN, RETAINED_REFUSED_PER_SLOT};
 use crate::state::State;
 use crate::tasks::{Draft, TaskRef};
 
-/// The cluster version from which referenced tasks and run numbers are retained.
-pub(super) const REFERENCES_SINCE: u32 = 5;
 /// The default and the maximum of `spec.history`, the number of runs that a workload lists.
 const DEFAULT_HISTORY: u64 = 10;
 const MAX_HISTORY: u64 = 50;
@@ -82,7 +81,7 @@ fn drop_all(state: &mut State, tasks: Vec<TaskId>) {
 
 /// Drops those of the tasks that are not referenced, and returns the others.
 fn drop_unreferenced(state: &mut State, workload: WorkloadId, tasks: Vec<TaskId>) -> Vec<TaskId> {
-    let referenced = match tasks.is_empty() || state.cluster_version < REFERENCES_SINCE {
+    let referenced = match tasks.is_empty() || !state.has(Feature::TaskReferences) {
         true => BTreeSet::new(),
         false => referenced(state, workload, &tasks),
     };

@@ -3,11 +3,12 @@
 use std::sync::Arc;
 
 use kelson_model::drift::{DriftItem, DriftState, Plane};
+use kelson_model::feature::Feature;
 use kelson_model::id::TaskId;
 use kelson_model::task::{Exit, TaskState};
 
 use super::failures::{evidence, failure_of};
-use super::task_retention::{REFERENCES_SINCE, trim_slot};
+use super::task_retention::trim_slot;
 use super::volumes::orphan_volumes;
 use crate::context::Context;
 use crate::record::EventClass;
@@ -28,7 +29,7 @@ pub(crate) fn terminate_task(
     draft.bump_assignment();
     let name = draft.as_ref().name();
     let message = format!("{name} {}: {}", describe_state(end), exit.reason);
-    draft.set_exit(exit, state.cluster_version >= REFERENCES_SINCE);
+    draft.set_exit(exit, state.has(Feature::TaskReferences));
     let task = draft.as_ref();
     state.release_resources(task);
     state.release_address(task.id());

@@ -8,19 +8,18 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use kelson_model::feature::Feature;
 use kelson_model::object::ObjectKey;
 
 use crate::record::{Seat, Volume};
 use crate::state::State;
 
-/// The cluster version from which a new workload adopts volumes and their notes.
-pub(super) const ADOPTION_SINCE: u32 = 3;
 /// The largest note that is retained. No quota covers the note of an orphan.
 const MAX_BYTES: usize = 256;
 
 /// The seat of an object, and the key prefix of its notes.
 fn seat_and_prefix(state: &State, key: &ObjectKey) -> Option<(Seat, String)> {
-    if state.cluster_version < ADOPTION_SINCE || state.volumes_of(key).next().is_none() {
+    if !state.has(Feature::VolumeAdoption) || state.volumes_of(key).next().is_none() {
         return None;
     }
     let workload = state.objects.get(key)?.workload?;

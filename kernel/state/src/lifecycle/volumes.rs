@@ -4,20 +4,20 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use kelson_model::feature::Feature;
 use kelson_model::id::{AgentId, VolumeId, WorkloadId};
 use kelson_model::object::{Namespace, ObjectKey};
 use kelson_model::quantity::Bytes;
 use kelson_model::resources::Resources;
-use kelson_model::task_network::TASK_NETWORK_SINCE;
 use kelson_model::template::{TaskTemplate, VolumeSpec};
-use kelson_model::volume::{SHARED_VOLUMES_SINCE, VOLUMES_ATTRIBUTE, VolumeLabel, VolumeState};
+use kelson_model::volume::{VOLUMES_ATTRIBUTE, VolumeLabel, VolumeState};
 
-use super::volume_notes::{ADOPTION_SINCE, clear_notes, return_notes, take_notes};
+use super::volume_notes::{clear_notes, return_notes, take_notes};
 use crate::context::Context;
 use crate::placement::{attribute, can_enforce};
 use crate::port_allocation::RememberedPorts;
 use crate::record::Volume;
-use crate::state::{State, VOLUMES_SINCE, reserved_from};
+use crate::state::{State, reserved_from};
 use crate::tasks::TaskRef;
 
 /// A slot that a task is launched in.
@@ -43,8 +43,9 @@ pub(super) fn check_volumes(
     if requests.is_empty() {
         return Ok(Resources::default());
     }
-    if state.cluster_version < VOLUMES_SINCE {
-        return Err(format!("volumes require cluster version {VOLUMES_SINCE}"));
+    if !state.has(Feature::Volumes) {
+        let since = Feature::Volumes.since();
+        return Err(format!("volumes require cluster version {since}"));
     }
     if requests.len() > TaskTemplate::MAX_VOLUMES {
         let max = TaskTemplate::MAX_VOLUMES;
@@ -108,7 +109,7 @@ pub(super) fn attach_volumes(
                 size: request.size,
                 is_enforced: request.enforce_size,
             };
-            let is_held = state.cluster_version >= SHARED_VOLUMES_SINCE
+            let is_held = state.has(Feature::SharedVolumes)
                 && state.slot_backup(object, slot, &request.name).is_some();
             state.put_volume(Volume {
                 hold: is_held.then(String::new),
@@ -150,7 +151,7 @@ pub(super) fn attach_shared_volume(
 
 /// Stores the host ports of a new task with its volumes.
 pub(super) fn remember_ports(state: &mut State, task: TaskRef<'_>, requests: &[VolumeSpec]) {
-    if state.cluster_version < TASK_NETWORK_SINCE || task.port_numbers().is_empty() {
+    if !state.has(Feature::RememberedPorts) || task.port_numbers().is_empty() {
         return;
     }
     for request in requests {
@@ -175,7 +176,7 @@ pub(super) fn remembered_ports(
     template: &TaskTemplate,
 ) -> RememberedPorts {
     let mut ports = RememberedPorts::default();
-    if state.cluster_version >= kelson_model::roles::ROLES_SINCE {
+    if state.has(Feature::RoleChecks) {
         // The agent serves the results of role checks there.
         ports.all.extend(
             state
@@ -184,9 +185,7 @@ pub(super) fn remembered_ports(
                 .map(|it| it.description.ports.last),
         );
     }
-    if state.cluster_version < TASK_NETWORK_SINCE
-        || template.ports.is_empty()
-        || state.volumes.is_empty()
+    if !state.has(Feature::RememberedPorts) || template.ports.is_empty() || state.volumes.is_empty()
     {
         return ports;
     }
@@ -337,7 +336,7 @@ pub(crate) fn orphan_volumes(state: &mut State, context: &Context, key: &ObjectK
 /// Gives a new object the orphaned volumes that its templates name, with their notes. One that a
 /// task of its predecessor still uses stays an orphan until it is mounted again.
 pub(super) fn adopt_volumes(state: &mut State, context: &Context, key: &ObjectKey) {
-    if state.cluster_version < ADOPTION_SINCE {
+    if !state.has(Feature::VolumeAdoption) {
         return;
     }
     let requests = state.volume_requests(key);

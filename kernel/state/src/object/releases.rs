@@ -6,11 +6,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use kelson_model::feature::Feature;
 use kelson_model::history::{Change, Operation};
 use kelson_model::id::Revision;
-use kelson_model::release::{CommitRef, RELEASES_SINCE, ReleaseRef, ReleaseState, ReleaseView};
+use kelson_model::release::{CommitRef, ReleaseRef, ReleaseState, ReleaseView};
 use kelson_model::template_reader::TemplateReader;
-use kelson_model::workload_record::{GenerationCause, GenerationInfo, RECORDS_SINCE};
+use kelson_model::workload_record::{GenerationCause, GenerationInfo};
 use kelson_scheduler_api::RETAINED_GENERATIONS;
 
 use super::{Generation, Object, policy_history};
@@ -157,7 +158,7 @@ impl Object {
     /// Assigns a release to each generation that has none: a new one, and those from before
     /// cluster version 5.
     pub(crate) fn assign_releases(&mut self, reader: TemplateReader<'_>) {
-        if reader.version < RELEASES_SINCE {
+        if !Feature::Releases.is_in(reader.version) {
             return;
         }
         while let Some(index) = self.history.iter().position(|it| it.release == 0) {
@@ -194,7 +195,7 @@ impl Object {
         let mut kept = BTreeSet::from_iter(self.history.iter().skip(surplus).map(|it| it.number));
         kept.insert(self.good_generation);
         kept.extend(policy_history::pinned_generations(self));
-        if cluster_version < RELEASES_SINCE {
+        if !Feature::Releases.is_in(cluster_version) {
             kept.extend(self.retained_by_version_4());
         } else if self.workload.is_some() {
             let proven = self.proven_releases().take(RETAINED_RELEASES);
@@ -231,8 +232,10 @@ impl Object {
         context: &Context,
         cause: GenerationCause,
     ) {
-        let since = self.workload.map_or(RELEASES_SINCE, |_| RECORDS_SINCE);
-        if cluster_version < since {
+        let needed = self
+            .workload
+            .map_or(Feature::Releases, |_| Feature::WorkloadRecords);
+        if !needed.is_in(cluster_version) {
             return;
         }
         if let Some(newest) = self.history.back_mut() {

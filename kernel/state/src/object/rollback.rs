@@ -7,9 +7,9 @@
 use std::sync::Arc;
 
 use kelson_model::drift::ManualChanges;
+use kelson_model::feature::Feature;
 use kelson_model::object::DesiredObject;
 use kelson_model::principal::Principal;
-use kelson_model::release::RELEASES_SINCE;
 use kelson_model::rollback::RollbackStatus;
 use kelson_model::spec::Spec;
 use kelson_model::template_reader::TemplateReader;
@@ -77,7 +77,7 @@ impl Object {
     /// The specification that such a return activates: it also keeps a count that was set manually.
     pub fn spec_after_restore(&self, target: &Generation, reader: TemplateReader<'_>) -> Spec {
         let restored = self.restored_spec(target, reader);
-        match self.by_hand.is_some() && reader.version >= RELEASES_SINCE {
+        match self.by_hand.is_some() && Feature::Releases.is_in(reader.version) {
             true => reader.with_counts(&restored, &self.spec),
             false => restored,
         }
@@ -186,7 +186,7 @@ impl Object {
         let quarantine = self.quarantine.as_ref()?;
         let failed = self.generation_of(quarantine.generation)?;
         let good = self.generation_of(self.good_generation)?;
-        let is_due = reader.version >= RELEASES_SINCE
+        let is_due = Feature::Releases.is_in(reader.version)
             && self.rollback.is_none()
             && reader.is_same_release(&failed.spec, self.accepted_spec())
             && !reader.is_same_release(&failed.spec, &good.spec);
@@ -245,7 +245,8 @@ impl Object {
     /// Extends an earlier quarantine to the newest generation if that would start the same failed
     /// tasks, as after a manual change of the count.
     pub(crate) fn extend_quarantine(&mut self, earlier: Option<Quarantine>, cluster_version: u32) {
-        let Some(mut quarantine) = earlier.filter(|_| cluster_version >= RELEASES_SINCE) else {
+        let Some(mut quarantine) = earlier.filter(|_| Feature::Releases.is_in(cluster_version))
+        else {
             return;
         };
         let [failed, good, newest] = [quarantine.generation, self.good_generation, self.generation]

@@ -11,6 +11,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use kelson_model::agent::AgentState;
+use kelson_model::feature::Feature;
 use kelson_model::id::AgentId;
 use kelson_model::placement::{Constraint, Rule};
 use kelson_model::template::TaskTemplate;
@@ -346,7 +347,7 @@ pub fn tasks_by_agent(
 /// claims, so the default depends on the cluster version.
 pub fn counts_across_versions(state: &State, template: &TaskTemplate) -> bool {
     let written = template.placement.across_versions;
-    written.unwrap_or(state.cluster_version >= 5)
+    written.unwrap_or(state.has(Feature::SpreadAcrossVersions))
 }
 
 /// The number of tasks per agent that only `maxPer` counts: those of other versions, and those that
@@ -364,7 +365,7 @@ fn outgoing_by_agent(
         // An unreachable agent may never report the exit.
         let is_stopping = |task: &TaskRef<'_>| {
             let agent = state.agents.get(&task.agent());
-            state.cluster_version >= 5
+            state.has(Feature::SpreadAcrossVersions)
                 && task.stop().is_some()
                 && agent.is_some_and(|it| it.state == AgentState::Ready)
         };

@@ -5,9 +5,10 @@ use std::collections::BTreeMap;
 
 use imbl::OrdMap;
 use kelson_model::address_range::AddressRange;
+use kelson_model::feature::Feature;
 use kelson_model::id::WorkloadId;
 use kelson_model::object::is_valid_name;
-use kelson_model::roles::{Election, ROLES_SINCE};
+use kelson_model::roles::Election;
 use serde::Deserialize;
 
 /// The name under which a scheduler stores the subsets of a workload.
@@ -82,7 +83,8 @@ impl SubsetRecord {
             return Err(too_large());
         }
         let is_supported = |all: &BTreeMap<String, Self>| {
-            cluster_version >= ROLES_SINCE || all.values().all(|it| it.election.is_none())
+            Feature::RoleChecks.is_in(cluster_version)
+                || all.values().all(|it| it.election.is_none())
         };
         // The parser's message may differ between releases, and every member stores this one.
         let subsets: BTreeMap<String, Self> = serde_json::from_slice(value).ok().filter(is_supported).ok_or_else(|| {

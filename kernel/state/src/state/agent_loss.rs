@@ -8,6 +8,7 @@
 //! whose loss was processed no longer counts, so nodes that fail one by one are no mass failure.
 
 use kelson_model::agent::AgentState;
+use kelson_model::feature::Feature;
 use kelson_model::id::TaskId;
 use kelson_model::quantity::Millis;
 use kelson_model::template::{LeaseExpiryPolicy, ReplaceAfter, TaskTemplate};
@@ -122,14 +123,14 @@ impl State {
     /// The number of unreachable agents, and its limit.
     pub fn losses(&self) -> Losses {
         let AgentCounts { all, real } = self.directory.fleet();
-        let is_real = self.cluster_version >= 4 && self.has_real_agents();
+        let is_real = self.has(Feature::SimulatedAgents) && self.has_real_agents();
         let Reachability { ready, away, .. } = if is_real { real } else { all };
         let percent = self.loss_limit.unwrap_or(DEFAULT_LOSS_LIMIT);
         Losses {
             ready,
             away,
             most: ((ready + away) * u64::from(percent) / 100).max(MIN_LOSS_LIMIT),
-            is_strict: self.loss_limit.is_some() || self.cluster_version < 4,
+            is_strict: self.loss_limit.is_some() || !self.has(Feature::SoftLossLimit),
         }
     }
 

@@ -2,9 +2,9 @@
 
 use kelson_model::code::Code;
 use kelson_model::discovery::ScopedName;
+use kelson_model::feature::Feature;
 use kelson_model::object::ObjectKey;
 use kelson_model::request::Refusal;
-use kelson_model::task_network::TASK_NETWORK_SINCE;
 
 use super::State;
 use crate::reply::refusal;
@@ -71,7 +71,7 @@ impl State {
         &mut self,
         written: impl Iterator<Item = &'a ObjectKey>,
     ) -> Result<(), Refusal> {
-        if self.cluster_version < TASK_NETWORK_SINCE {
+        if !self.has(Feature::Aliases) {
             return Ok(());
         }
         self.settle_services();

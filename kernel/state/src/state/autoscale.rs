@@ -6,9 +6,10 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use kelson_model::autoscale::{AUTOSCALE_SINCE, Autoscale, POINTER, ScaleDecision, ScaleReason};
+use kelson_model::autoscale::{Autoscale, POINTER, ScaleDecision, ScaleReason};
 use kelson_model::code::Code;
 use kelson_model::event::Event;
+use kelson_model::feature::Feature;
 use kelson_model::id::AgentId;
 use kelson_model::object::ObjectKey;
 use kelson_model::principal::Principal;
@@ -87,7 +88,7 @@ impl State {
 
     /// The newest policy. Neither a quarantined generation nor the undo of a release removes it.
     fn policy_in_force(&self, object: &Object) -> Option<Autoscale> {
-        if self.cluster_version < AUTOSCALE_SINCE || object.is_removed {
+        if !self.has(Feature::Autoscaling) || object.is_removed {
             return None;
         }
         let target = object.workload.and(object.target_generation())?;
@@ -202,7 +203,7 @@ impl State {
     pub(crate) fn check_scale_edit(&self, object: &Object, edited: &Spec) -> Result<(), Refusal> {
         let key = &object.key;
         let both = written_policy(edited).zip(self.autoscaled_count(key));
-        let Some((policy, count)) = both.filter(|_| self.cluster_version >= AUTOSCALE_SINCE) else {
+        let Some((policy, count)) = both.filter(|_| self.has(Feature::Autoscaling)) else {
             return Ok(());
         };
         let refused =

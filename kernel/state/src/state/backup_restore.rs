@@ -5,9 +5,10 @@ use std::sync::Arc;
 use imbl::OrdMap;
 use kelson_model::access::FIRST_ADMIN;
 use kelson_model::agent::AgentState;
+use kelson_model::feature::Feature;
 use kelson_model::id::{Digest, MemberId};
 
-use super::{Records, State, VOLUMES_SINCE};
+use super::{Records, State};
 use crate::tasks::TaskRef;
 
 impl State {
@@ -58,7 +59,7 @@ impl State {
         skip(&mut records.last_agent.0);
         skip(&mut records.last_workload.0);
         // Older cluster versions have no volumes, and cannot encode this counter.
-        if records.cluster_version >= VOLUMES_SINCE {
+        if records.has(Feature::Volumes) {
             skip(&mut records.last_volume.0);
         }
         // Clients may have cached addresses that the old cluster allocated after the snapshot.

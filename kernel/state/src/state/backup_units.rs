@@ -1,6 +1,6 @@
 //! Which objects are backed up and restored together.
 
-use kelson_model::backup_spec::LOADS_SINCE;
+use kelson_model::feature::Feature;
 use kelson_model::object::ObjectKey;
 
 use super::State;
@@ -13,7 +13,7 @@ impl State {
         let object = self
             .objects
             .get(key)
-            .filter(|_| self.cluster_version >= LOADS_SINCE && self.is_from_package(key));
+            .filter(|_| self.has(Feature::DumpLoads) && self.is_from_package(key));
         let declared = object.into_iter().flat_map(|it| &it.lifecycle.depends_on);
         let mut found = Vec::new();
         for dependency in declared.map(|it| it.key(key)) {

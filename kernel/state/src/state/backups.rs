@@ -3,12 +3,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use kelson_model::backup_spec::{BACKUP_STORE, BACKUPS_SINCE, BackupSpec, Retention};
+use kelson_model::backup_spec::{BACKUP_STORE, BackupSpec, Retention};
 use kelson_model::backup_status::BackupStatus;
 use kelson_model::backup_store::StoreSpec;
 use kelson_model::cluster::CLUSTER;
 use kelson_model::code::Code;
 use kelson_model::declared::Tenancy;
+use kelson_model::feature::Feature;
 use kelson_model::object::{Health, Namespace, ObjectKey};
 use kelson_model::request::Refusal;
 use kelson_model::volume::VolumeState;
@@ -40,7 +41,7 @@ impl State {
     }
 
     pub(crate) fn serves_backup_store(&self, key: &ObjectKey) -> bool {
-        self.cluster_version >= BACKUPS_SINCE && self.is_backup_store(key)
+        self.has(Feature::Backups) && self.is_backup_store(key)
     }
 
     /// The objects that have a repository, each with the name of its store.
@@ -117,7 +118,7 @@ impl State {
         let object = self
             .objects
             .get(key)
-            .filter(|_| self.cluster_version >= BACKUPS_SINCE)?;
+            .filter(|_| self.has(Feature::Backups))?;
         if key.kind == CLUSTER || self.is_shared_volume(key) {
             return BackupSpec::of_object(&object.spec).filter(BackupSpec::is_on);
         }

@@ -8,10 +8,11 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use kelson_model::backup_spec::{self, BACKUP_STORE, BACKUPS_SINCE};
+use kelson_model::backup_spec::{self, BACKUP_STORE};
 use kelson_model::cluster::CLUSTER;
 use kelson_model::code::Code;
 use kelson_model::declared::SOURCE;
+use kelson_model::feature::Feature;
 use kelson_model::id::Digest;
 use kelson_model::object::ObjectKey;
 use kelson_model::request::Refusal;
@@ -24,11 +25,6 @@ use serde_json::Value;
 use super::State;
 use super::workloads::template_of;
 use crate::reply::refusal;
-
-/// The cluster version that introduced blob records. Earlier entries reference content that only
-/// one member had.
-const BLOBS_SINCE: u32 = 1;
-const PULL_SECRETS_SINCE: u32 = 3;
 
 /// The prefix of every digest in a specification.
 const DIGEST_PREFIX: &str = "sha256:";
@@ -61,9 +57,7 @@ impl State {
             let variables = spec.pointer(&format!("{pointer}/run/env"))?;
             Some(variables.as_object()?.values())
         });
-        let logins = pointers
-            .iter()
-            .filter(|_| self.cluster_version >= PULL_SECRETS_SINCE);
+        let logins = pointers.iter().filter(|_| self.has(Feature::PullSecrets));
         let logins = logins.filter_map(|it| spec.pointer(&format!("{it}/run/pullSecret")));
         let all = files.flatten().chain(variables.flatten()).chain(logins);
         all.filter_map(pinned).collect()
@@ -105,7 +99,7 @@ impl State {
     }
 
     fn has_backup_secrets(&self, key: &ObjectKey) -> bool {
-        self.cluster_version >= BACKUPS_SINCE && (key.kind == CLUSTER || self.is_backup_store(key))
+        self.has(Feature::Backups) && (key.kind == CLUSTER || self.is_backup_store(key))
     }
 
     fn secrets_of_backups(&self) -> impl Iterator<Item = (SecretName, Digest)> {
@@ -177,7 +171,7 @@ impl State {
     /// # Errors
     /// It is missing.
     pub(crate) fn check_blob(&self, key: &ObjectKey, digest: &Digest) -> Result<(), Refusal> {
-        if self.cluster_version < BLOBS_SINCE || self.blobs.contains_key(digest) {
+        if !self.has(Feature::BlobRecords) || self.blobs.contains_key(digest) {
             return Ok(());
         }
         Err(refusal(

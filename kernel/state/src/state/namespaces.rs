@@ -9,27 +9,21 @@ use std::sync::Arc;
 
 use imbl::{OrdMap, OrdSet};
 use kelson_model::code::Code;
-use kelson_model::grants::GRANTS_SINCE;
+use kelson_model::feature::Feature;
 use kelson_model::guarantee_check::{Excess, excesses};
-use kelson_model::limits::LIMITS_SINCE;
 use kelson_model::namespace::{
     Amounts, NAMESPACE, NamespaceSpec, declared_namespace, describe_amount,
 };
 use kelson_model::object::{Namespace, ObjectKey};
-use kelson_model::policy::POLICY_SINCE;
 use kelson_model::request::Refusal;
 use kelson_model::resources::Resources;
 use kelson_model::spec::Spec;
-use kelson_model::task_security::SECURITY_SINCE;
 
 use super::{Records, State};
 use crate::object::Object;
 use crate::record::NamespaceRecord;
 use crate::reply::refusal;
 use crate::tasks::TaskRef;
-
-/// The cluster version that introduced `kind: Namespace`. Before it, that kind is unhandled.
-pub(super) const NAMESPACES_SINCE: u32 = 2;
 
 /// Derived data about namespaces.
 #[derive(Debug, Clone, Default, PartialEq)]
@@ -95,18 +89,14 @@ impl NamespaceIndex {
 
 /// Reads a specification as every member of this cluster version does.
 fn read_spec(spec: &Spec, version: u32) -> Result<NamespaceSpec, String> {
-    if version < SECURITY_SINCE && spec.pointer("/security").is_some() {
-        return Err(format!("security needs cluster version {SECURITY_SINCE}"));
-    }
-    if version < POLICY_SINCE && spec.pointer("/network").is_some() {
-        return Err(format!("network needs cluster version {POLICY_SINCE}"));
-    }
-    for (field, since) in [
-        ("/security/grants", GRANTS_SINCE),
-        ("/maxLimits", LIMITS_SINCE),
+    for (pointer, name, feature) in [
+        ("/security", "security", Feature::TaskSecurity),
+        ("/network", "network", Feature::NetworkPolicy),
+        ("/security/grants", "/security/grants", Feature::Grants),
+        ("/maxLimits", "/maxLimits", Feature::Limits),
     ] {
-        if version < since && spec.pointer(field).is_some() {
-            return Err(format!("{field} needs cluster version {since}"));
+        if !feature.is_in(version) && spec.pointer(pointer).is_some() {
+            return Err(format!("{name} needs cluster version {}", feature.since()));
         }
     }
     NamespaceSpec::from_spec(spec)
@@ -154,7 +144,7 @@ impl State {
     /// A namespace's specification, if it has a manifest.
     pub fn declared(&self, path: &str) -> Option<&Arc<NamespaceSpec>> {
         let spec = self.namespace_index.declared.get(path);
-        spec.filter(|_| self.cluster_version >= NAMESPACES_SINCE)
+        spec.filter(|_| self.has(Feature::Namespaces))
     }
 
     /// The namespaces that declare reservations.
@@ -166,7 +156,7 @@ impl State {
 
     /// Whether any namespace enforces its quota, and the cluster version supports that.
     pub fn enforces_quotas(&self) -> bool {
-        !self.namespace_index.enforcing.is_empty() && self.cluster_version >= NAMESPACES_SINCE
+        !self.namespace_index.enforcing.is_empty() && self.has(Feature::Namespaces)
     }
 
     /// The namespaces that enforce their quota, ancestors first.
@@ -255,9 +245,7 @@ impl State {
     /// # Errors
     /// It is invalid, or would guarantee or reserve more than is available.
     pub(crate) fn check_declared(&self, key: &ObjectKey, spec: &Spec) -> Result<(), Refusal> {
-        let Some(own) =
-            declared_namespace(key).filter(|_| self.cluster_version >= NAMESPACES_SINCE)
-        else {
+        let Some(own) = declared_namespace(key).filter(|_| self.has(Feature::Namespaces)) else {
             return Ok(());
         };
         let refuse = |why: String| refusal(Code::UnsettableField, why, "nothing was changed");
@@ -293,7 +281,7 @@ impl State {
                 self.records.objects.get(key),
                 self.records.cluster_version,
             );
-            if self.cluster_version >= NAMESPACES_SINCE {
+            if self.has(Feature::Namespaces) {
                 self.next_capacity_version();
             }
         }

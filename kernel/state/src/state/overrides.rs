@@ -2,10 +2,10 @@
 
 use kelson_model::code::Code;
 use kelson_model::declared;
+use kelson_model::feature::Feature;
 use kelson_model::object::ObjectKey;
 use kelson_model::overrides::{Order, Override};
 use kelson_model::request::Refusal;
-use kelson_model::soak::VERSIONS_SINCE;
 use kelson_model::source::SourceRecord;
 use kelson_model::time::WallTime;
 
@@ -21,7 +21,7 @@ impl State {
             let object = self.objects.get(key)?;
             Some((&object.spec, object.source.as_deref()))
         });
-        let parent = parent.filter(|_| self.cluster_version >= VERSIONS_SINCE)?;
+        let parent = parent.filter(|_| self.has(Feature::SourceTracking))?;
         self.sources.get(&parent).map(AsRef::as_ref)
     }
 
@@ -53,7 +53,7 @@ impl State {
         now: WallTime,
     ) -> Result<(), Refusal> {
         let record = self.sources.get(source);
-        let Some(record) = record.filter(|_| self.cluster_version >= VERSIONS_SINCE) else {
+        let Some(record) = record.filter(|_| self.has(Feature::SourceTracking)) else {
             return Ok(());
         };
         let own = record.active_overrides(now).filter(

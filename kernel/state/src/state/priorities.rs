@@ -5,12 +5,12 @@
 
 use imbl::OrdMap;
 use kelson_model::code::Code;
+use kelson_model::feature::Feature;
 use kelson_model::id::WorkloadId;
 use kelson_model::object::Namespace;
 use kelson_model::priority::{Priority, PriorityPolicy};
 use kelson_model::request::Refusal;
 
-use super::namespaces::NAMESPACES_SINCE;
 use super::{Records, State};
 use crate::object::Object;
 use crate::reply::refusal;
@@ -88,7 +88,7 @@ impl State {
         let newest = object.history.last();
         let before = newest.and_then(|newest| newest.templates.get(place));
         let is_raised = before.is_none_or(|before| wanted > before.priority);
-        if wanted <= max || !is_raised || self.cluster_version < NAMESPACES_SINCE {
+        if wanted <= max || !is_raised || !self.has(Feature::Priorities) {
             return Ok(());
         }
         Err(refusal(
@@ -102,6 +102,6 @@ impl State {
 
     /// Whether any template has a priority, and the cluster version supports priorities.
     pub fn has_priorities(&self) -> bool {
-        !self.priority_index.0.is_empty() && self.cluster_version >= NAMESPACES_SINCE
+        !self.priority_index.0.is_empty() && self.has(Feature::Priorities)
     }
 }

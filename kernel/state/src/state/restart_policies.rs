@@ -5,11 +5,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use imbl::ordmap::DiffItem;
+use kelson_model::feature::Feature;
 use kelson_model::id::WorkloadId;
 use kelson_model::namespace::NAMESPACE;
-use kelson_model::restart::{
-    RESTARTS_SINCE, RestartBackoff, RestartPolicy, RestartRule, RestartStage,
-};
+use kelson_model::restart::{RestartBackoff, RestartPolicy, RestartRule, RestartStage};
 use kelson_model::template::LeaseExpiryPolicy;
 
 use super::workloads::max_count;
@@ -58,7 +57,7 @@ fn template_policy(state: &State, task: TaskRef<'_>) -> Option<TemplatePolicy> {
         retained.find(|it| it.template_ids.get(index) == Some(&task.template_id()))
     })?;
     let spec = generation.spec.value();
-    if state.cluster_version < RESTARTS_SINCE
+    if !state.has(Feature::Restarts)
         || object.is_removed
         || template.unreachable.tasks == LeaseExpiryPolicy::Fence
         || !state.violations(namespace, template).is_empty()
@@ -97,7 +96,7 @@ fn template_policy(state: &State, task: TaskRef<'_>) -> Option<TemplatePolicy> {
 impl State {
     /// Reassigns the tasks whose restart policy, priority or namespace rules differ from `before`.
     pub(crate) fn reassign_changed_policies(&mut self, before: &Self) {
-        if self.cluster_version < RESTARTS_SINCE {
+        if !self.has(Feature::Restarts) {
             return;
         }
         for workload in self.workloads_with_changed_inputs(before) {
@@ -134,7 +133,7 @@ impl State {
         let are_kinds_changed = before.frameworks.diff(&self.frameworks).any(|it| {
             !matches!(it, DiffItem::Update { old, new } if old.1.description == new.1.description)
         });
-        if before.cluster_version < RESTARTS_SINCE {
+        if !before.has(Feature::Restarts) {
             return self.workloads.keys().copied().collect();
         }
         let (mut changed, mut has_namespace) = (BTreeSet::new(), false);

@@ -14,13 +14,14 @@
 
 use imbl::OrdMap;
 use imbl::ordmap::DiffItem;
+use kelson_model::feature::Feature;
 use kelson_model::id::{AgentId, TaskId, WorkloadId};
 use kelson_model::object::Health;
 use kelson_model::task::{ExitCause, TaskState, TaskStatus};
 use serde::{Deserialize, Serialize};
 
 use super::State;
-use super::start_holds::{HOLDS_SINCE, parse_task_name};
+use super::start_holds::parse_task_name;
 use super::workloads::max_count;
 use crate::object::Object;
 
@@ -52,7 +53,7 @@ impl State {
     /// Makes a restore strict: all singletons are listed, also idle and future ones, until it is
     /// finished. It does nothing if the cluster version cannot store that.
     pub fn hold_until_finished(&mut self) {
-        if self.cluster_version >= HOLDS_SINCE {
+        if self.has(Feature::StartHolds) {
             self.records.unfinished_restore = Some(self.index);
             self.track_unaccounted(&Self::default());
         }
@@ -69,15 +70,15 @@ impl State {
     pub(crate) fn track_unaccounted(&mut self, before: &Self) {
         let is_restoring =
             self.unfinished_restore.is_some() || !self.directory.awaited().is_empty();
-        if self.cluster_version < HOLDS_SINCE || !is_restoring && self.unaccounted.is_empty() {
+        if !self.has(Feature::StartHolds) || !is_restoring && self.unaccounted.is_empty() {
             return;
         }
         // The snapshot of an older version could not store the list.
         let empty = OrdMap::new();
-        let known = if before.cluster_version < HOLDS_SINCE {
-            &empty
-        } else {
+        let known = if before.has(Feature::StartHolds) {
             &before.objects
+        } else {
+            &empty
         };
         let objects = self.objects.clone();
         for item in known.diff(&objects) {

@@ -8,12 +8,13 @@
 use std::sync::Arc;
 
 use kelson_model::declared::MAX_SOURCES;
+use kelson_model::feature::Feature;
 use kelson_model::history::{Happening, Outcome};
 use kelson_model::id::{Digest, Digester, Index, Revision};
 use kelson_model::object::ObjectKey;
 use kelson_model::outlook::{RollbackCause, RolledBack};
 use kelson_model::overrides::Order;
-use kelson_model::soak::{ObjectChange, ObjectContent, VERSIONS_SINCE};
+use kelson_model::soak::{ObjectChange, ObjectContent};
 use kelson_model::source::SourceRecord;
 use kelson_model::spec::Spec;
 
@@ -221,7 +222,7 @@ impl State {
         replaced: Vec<Replaced>,
     ) {
         let record = self.sources.get(source);
-        let Some(record) = record.filter(|_| self.cluster_version >= VERSIONS_SINCE) else {
+        let Some(record) = record.filter(|_| self.has(Feature::SourceTracking)) else {
             return;
         };
         let mut record = SourceRecord::clone(record);
@@ -309,7 +310,7 @@ impl State {
 
     /// Gives a renamed workload's rollbacks and soaking changes its new key.
     pub(crate) fn track_rename(&mut self, source: &str, former: &ObjectKey, key: &ObjectKey) {
-        if self.cluster_version < VERSIONS_SINCE {
+        if !self.has(Feature::SourceTracking) {
             return;
         }
         self.update_rolled_back(source, |all| {

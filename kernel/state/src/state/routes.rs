@@ -4,11 +4,12 @@ use std::sync::Arc;
 
 use kelson_model::code::Code;
 use kelson_model::declared::Tenancy;
+use kelson_model::feature::Feature;
 use kelson_model::host_claims::{self, HostClaims};
 use kelson_model::object::ObjectKey;
 use kelson_model::pool::{AGENT_POOL, PoolSpec};
 use kelson_model::request::Refusal;
-use kelson_model::route::{ROUTE, ROUTES_SINCE, RouteSpec};
+use kelson_model::route::{ROUTE, RouteSpec};
 
 use super::State;
 use crate::object::Object;
@@ -29,7 +30,7 @@ impl State {
     }
 
     pub(crate) fn serves_route(&self, key: &ObjectKey) -> bool {
-        self.cluster_version >= ROUTES_SINCE && self.is_route(key)
+        self.has(Feature::Routes) && self.is_route(key)
     }
 
     /// The specification of an object, if it is a Route that the cluster serves.

@@ -2,8 +2,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use kelson_model::feature::Feature;
 use kelson_model::id::WorkloadId;
-use kelson_model::roles::ROLES_SINCE;
 use kelson_model::time::ClusterTime;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
@@ -26,7 +26,7 @@ struct Outages {
 impl State {
     /// Tells the schedulers of replicas with their own data how long cluster time has stood still.
     pub(crate) fn note_outage(&mut self, now: ClusterTime, length: u64) {
-        if self.cluster_version < ROLES_SINCE || length < MIN_OUTAGE {
+        if !self.has(Feature::OutageNotes) || length < MIN_OUTAGE {
             return;
         }
         let owners = self

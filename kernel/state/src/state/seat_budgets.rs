@@ -5,14 +5,13 @@
 
 use std::collections::BTreeMap;
 
+use kelson_model::feature::Feature;
 use kelson_model::id::WorkloadId;
 use kelson_scheduler_api::MAX_WAITING_BYTES;
 
 use super::State;
 use crate::record::Seat;
 
-/// The cluster version that adds the isolation of workloads.
-pub(crate) const ISOLATION_SINCE: u32 = 3;
 /// The cap on exempt bytes, as a multiple of the budget.
 const EXEMPT_BUDGETS: u64 = 2;
 
@@ -98,7 +97,7 @@ impl State {
     /// Whether the bytes of a workload are exempt from the budgets of a seat.
     pub fn is_budget_exempt(&self, seat: &Seat, workload: WorkloadId) -> bool {
         let object = self.own_object(&seat.id, workload).ok();
-        self.cluster_version >= ISOLATION_SINCE
+        self.has(Feature::WorkloadIsolation)
             && (seat.isolated.contains_key(&workload) || object.is_none_or(|it| it.is_removed))
     }
 

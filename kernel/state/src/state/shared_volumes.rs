@@ -3,9 +3,10 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use kelson_model::feature::Feature;
 use kelson_model::object::{Namespace, ObjectKey};
 use kelson_model::template::VolumeSpec;
-use kelson_model::volume::{SHARED_VOLUMES_SINCE, VOLUME};
+use kelson_model::volume::VOLUME;
 
 use super::State;
 use super::workloads::template_of;
@@ -22,7 +23,7 @@ impl State {
     }
 
     pub(crate) fn serves_shared_volume(&self, key: &ObjectKey) -> bool {
-        self.cluster_version >= SHARED_VOLUMES_SINCE && self.is_shared_volume(key)
+        self.has(Feature::SharedVolumes) && self.is_shared_volume(key)
     }
 
     /// What a Volume requests; `None` unless it is declared with a size.

@@ -1,11 +1,12 @@
 //! Keeps the soak of each environment up to date with its objects.
 
 use kelson_model::declared::{self, ENVIRONMENT, SourceSpec};
+use kelson_model::feature::Feature;
 use kelson_model::id::Revision;
 use kelson_model::lifecycle::Hook;
 use kelson_model::object::Health;
 use kelson_model::quantity::Millis;
-use kelson_model::soak::{Soak, SoakClock, VERSIONS_SINCE};
+use kelson_model::soak::{Soak, SoakClock};
 use kelson_model::source::SourceRecord;
 use kelson_model::spec::Spec;
 use kelson_model::task::StopReason;
@@ -30,7 +31,7 @@ impl State {
     /// The soak to store for a source; `None` unless it is an environment.
     pub(crate) fn stored_soak(&self, record: &SourceRecord) -> Option<Soak> {
         let key = declared::source_key(&record.name)?;
-        let is_tracked = key.kind == ENVIRONMENT && self.cluster_version >= VERSIONS_SINCE;
+        let is_tracked = key.kind == ENVIRONMENT && self.has(Feature::SourceTracking);
         is_tracked.then(|| record.soak().into_owned())
     }
 
@@ -79,7 +80,7 @@ impl State {
             return;
         };
         let is_concerned = |it: &Object| has_failed(it) || it.rollback.is_some();
-        if self.cluster_version < VERSIONS_SINCE || !is_concerned(object) && !is_concerned(known) {
+        if !self.has(Feature::SourceTracking) || !is_concerned(object) && !is_concerned(known) {
             return;
         }
         let (known, Some(source)) = (known.clone(), &object.source) else {

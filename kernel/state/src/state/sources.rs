@@ -5,28 +5,24 @@ use std::sync::Arc;
 
 use kelson_model::declared;
 use kelson_model::declared::{SourceSpec, Tenancy};
+use kelson_model::feature::Feature;
 use kelson_model::history::{Change, Happening, Outcome};
 use kelson_model::id::{Digest, Revision};
 use kelson_model::namespace::NAMESPACE;
 use kelson_model::object::{Namespace, ObjectKey};
 use kelson_model::reason::KeptReason;
-use kelson_model::soak::VERSIONS_SINCE;
 use kelson_model::source::SourceRecord;
-use kelson_model::workload_record::RECORDS_SINCE;
 
 use super::{RowKey, State};
 use crate::context::Context;
 use crate::object::Object;
-
-/// The cluster version that introduced the history.
-const HISTORY_SINCE: u32 = 2;
 
 impl State {
     /// A source's specification with the settings that it inherits, if it is declared.
     pub fn declaration(&self, source: &str) -> Option<SourceSpec> {
         let key = declared::source_key(source)?;
         declared::effective_spec(source, |it| {
-            let inherits = self.cluster_version >= VERSIONS_SINCE;
+            let inherits = self.has(Feature::SourceTracking);
             let object = self.objects.get(it).filter(|_| inherits || *it == key)?;
             Some((&object.spec, object.source.as_deref()))
         })
@@ -53,7 +49,7 @@ impl State {
     pub fn operator_namespace(&self, source: &str) -> Option<Namespace> {
         let tenancy = self
             .tenancy(source)
-            .filter(|_| self.cluster_version >= RECORDS_SINCE)?;
+            .filter(|_| self.has(Feature::TeamOperators))?;
         let namespace = tenancy.confining_namespace()?;
         let kinds = self.declaration(source).map(|it| it.may.kinds);
         let restricts = |it: String| [NAMESPACE, declared::POLICY, "Framework"].contains(&&*it);
@@ -149,7 +145,7 @@ impl State {
 
     /// Appends a history row, evicting others if needed.
     pub(crate) fn push_history(&mut self, mut row: Happening) {
-        if self.cluster_version < HISTORY_SINCE {
+        if !self.has(Feature::SourceHistory) {
             return;
         }
         row.number = self.history.back().map_or(0, |last| last.number) + 1;

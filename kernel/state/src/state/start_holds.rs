@@ -7,6 +7,7 @@
 use std::collections::BTreeSet;
 
 use imbl::ordmap::DiffItem;
+use kelson_model::feature::Feature;
 use kelson_model::id::{AgentId, TaskId, WorkloadId};
 use kelson_model::object::ObjectKey;
 use kelson_model::task::TaskState;
@@ -17,9 +18,6 @@ use super::workloads::max_count;
 use crate::object::Object;
 use crate::record::UnknownTask;
 use crate::tasks::{Draft, TaskRef};
-
-/// The cluster version that adds holds.
-pub(super) const HOLDS_SINCE: u32 = 3;
 
 /// Why a task must not be started.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -46,7 +44,7 @@ impl State {
         let is_recovering = !self.unknown_tasks.is_empty()
             || !self.unaccounted.is_empty()
             || !self.directory.awaited().is_empty();
-        is_recovering && self.cluster_version >= HOLDS_SINCE
+        is_recovering && self.has(Feature::StartHolds)
     }
 
     /// Why a task must not be started. If it already runs, it continues.

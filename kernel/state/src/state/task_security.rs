@@ -5,6 +5,7 @@
 
 use kelson_model::code::Code;
 use kelson_model::declared::Tenancy;
+use kelson_model::feature::Feature;
 use kelson_model::grants::missing_grants;
 use kelson_model::limits::MaxLimits;
 use kelson_model::object::Namespace;
@@ -53,7 +54,8 @@ impl State {
     /// The violation that agents report, since only they know the user of an image.
     fn reported_violation(&self, object: &Object, generation: u64) -> Option<Violation> {
         let mut rules = self.security_rules(&object.key.namespace);
-        let (namespace, _) = rules.find(|it| it.1.forbids_root() && self.cluster_version >= 4)?;
+        let (namespace, _) =
+            rules.find(|it| it.1.forbids_root() && self.has(Feature::RootViolations))?;
         let templates = &object.generation_of(generation)?.template_ids;
         let mut tasks = self.live_tasks_of(object.workload?).take(ROOT_SAMPLE);
         let task = tasks.find(|it| {
@@ -140,8 +142,7 @@ impl State {
         changed: &TaskTemplate,
     ) -> Result<(), Refusal> {
         let tenancy = object.source.as_deref().and_then(|it| self.tenancy(it));
-        let Some(tenancy) = tenancy.filter(|_| self.cluster_version >= Tenancy::HOST_ACCESS_SINCE)
-        else {
+        let Some(tenancy) = tenancy.filter(|_| self.has(Feature::HostAccess)) else {
             return Ok(());
         };
         let before = object.history.last().and_then(|it| it.templates.get(place));

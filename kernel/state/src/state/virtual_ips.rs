@@ -13,6 +13,7 @@ use imbl::OrdSet;
 use kelson_model::address_range::AddressRange;
 use kelson_model::cluster::CLUSTER;
 use kelson_model::discovery::ScopedName;
+use kelson_model::feature::Feature;
 use kelson_model::id::Digest;
 use kelson_model::object::ObjectKey;
 
@@ -20,9 +21,6 @@ use super::aliases::claims;
 use super::{Records, State};
 use crate::object::Object;
 use crate::record::{AddressPool, ServiceRecord, SubsetRecord};
-
-/// The cluster version from which services have records.
-pub(crate) const SERVICES_SINCE: u32 = 3;
 
 #[derive(Debug, Clone, Default, PartialEq)]
 pub(super) struct ServiceIndex {
@@ -126,7 +124,7 @@ impl State {
     /// Marks an object's name as stale, if the object is a service as it is stored now.
     pub(crate) fn touch_service(&mut self, key: &ObjectKey) {
         self.address_index.are_settings_stale |= key.kind == CLUSTER;
-        if self.cluster_version >= SERVICES_SINCE
+        if self.has(Feature::Services)
             && self.objects.get(key).is_some_and(|it| self.is_service(it))
         {
             self.service_index.stale.insert(ScopedName::from_key(key));
@@ -197,7 +195,7 @@ impl State {
         self.service_index.used.len() < before
     }
 
-    /// A value can be invalid only if it was written below [`SERVICES_SINCE`].
+    /// A value can be invalid only if it was written without [`Feature::Services`].
     fn published_subsets(&self, object: &Object) -> Option<BTreeMap<String, SubsetRecord>> {
         let seat = self.seats.get(&self.seat_of(&object.key)?)?;
         SubsetRecord::parse(

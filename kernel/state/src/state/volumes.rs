@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use imbl::{OrdMap, OrdSet};
 use kelson_model::agent::AgentDescription;
+use kelson_model::feature::Feature;
 use kelson_model::id::{AgentId, Index, VolumeId};
 use kelson_model::object::ObjectKey;
 use kelson_model::template::TaskTemplate;
@@ -18,9 +19,6 @@ use super::{Records, State};
 use crate::object::Object;
 use crate::record::{Agent, Volume};
 use crate::tasks::TaskRef;
-
-/// The cluster version that introduced volumes.
-pub(crate) const VOLUMES_SINCE: u32 = 2;
 
 /// A slot of an object, and a volume of it.
 type SlotKey = (u32, VolumeId);
@@ -150,8 +148,7 @@ impl State {
 
     /// Whether an agent with this description will report its volumes.
     pub(crate) fn reports_volumes(&self, description: &AgentDescription) -> bool {
-        self.cluster_version >= VOLUMES_SINCE
-            && description.attributes.contains_key(VOLUMES_ATTRIBUTE)
+        self.has(Feature::Volumes) && description.attributes.contains_key(VOLUMES_ATTRIBUTE)
     }
 
     /// Records that an agent has reported all its volumes, which unblocks launches that waited for

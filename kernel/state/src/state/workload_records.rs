@@ -7,8 +7,9 @@
 use std::sync::Arc;
 
 use kelson_model::event::Event;
+use kelson_model::feature::Feature;
 use kelson_model::id::WorkloadId;
-use kelson_model::workload_record::{RECORDS_SINCE, TaskFailure};
+use kelson_model::workload_record::TaskFailure;
 
 use super::State;
 use crate::object::Object;
@@ -29,7 +30,7 @@ impl State {
     pub(crate) fn push_event_as(&mut self, class: EventClass, mut event: Event) {
         event.place = self.journal.next_event();
         let event = Arc::new(event);
-        if self.cluster_version >= RECORDS_SINCE {
+        if self.has(Feature::WorkloadRecords) {
             self.retain_event(class, Arc::clone(&event));
         }
         let events = &mut self.records.events;
@@ -101,7 +102,7 @@ impl State {
     }
 
     fn record_mut(&mut self, workload: WorkloadId) -> Option<&mut WorkloadRecord> {
-        if self.cluster_version < RECORDS_SINCE || !self.workloads.contains_key(&workload) {
+        if !self.has(Feature::WorkloadRecords) || !self.workloads.contains_key(&workload) {
             return None;
         }
         Some(Arc::make_mut(

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use kelson_model::feature::Feature;
 use kelson_model::id::WorkloadId;
 use kelson_model::task::{ExitCause, StopReason, TaskState};
 use kelson_model::template::TaskTemplate;
@@ -60,7 +61,7 @@ pub(crate) fn predecessor(
     template_id: u64,
 ) -> Option<TaskRef<'_>> {
     let newest = state.newest_of_slot(workload, slot)?;
-    if newest.template_id() == template_id || state.cluster_version < 3 {
+    if newest.template_id() == template_id || !state.has(Feature::SlotPredecessors) {
         return Some(newest);
     }
     let tasks = || state.resolve_tasks(state.task_index.in_slot(workload, slot));

@@ -5,8 +5,6 @@ use crate::task_security::programs;
 use crate::template::{SandboxLevel, TaskTemplate};
 
 impl Tenancy {
-    /// The cluster version that adds `may.hostAccess`.
-    pub const HOST_ACCESS_SINCE: u32 = 5;
     /// How to do without access to the node, or to grant it.
     pub const HOST_ACCESS_HINT: &str =
         "remove it, or set `spec.may.hostAccess: true` where the source is declared";

@@ -38,11 +38,6 @@ pub enum RecordAudit {
 }
 
 impl RecordAudit {
-    /// The cluster version from which reads of logs and usage are recorded.
-    pub const READS_SINCE: u32 = 3;
-    /// The cluster version from which keys can be exported.
-    pub const EXPORT_SINCE: u32 = 4;
-
     /// Its name in the audit log.
     pub fn name(&self) -> &'static str {
         match self {

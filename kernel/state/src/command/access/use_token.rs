@@ -6,6 +6,7 @@ use imbl::OrdMap;
 use kelson_model::agent::{AgentDescription, AgentState, Devices, PortRange};
 use kelson_model::code::Code;
 use kelson_model::enrol::Joining;
+use kelson_model::feature::Feature;
 use kelson_model::id::{AgentId, Digest, Index, TokenId};
 use kelson_model::request::Refusal;
 use kelson_model::resources::Resources;
@@ -132,7 +133,7 @@ fn admit_agent(
     }
     let is_namesake =
         |it: &&Arc<Agent>| it.state != AgentState::Gone && it.description.name == name;
-    if state.cluster_version >= 5
+    if state.has(Feature::UniqueAgentNames)
         && let Some(other) = state.agents.values().find(is_namesake)
     {
         let id = other.id;

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use imbl::OrdMap;
 use kelson_model::agent::AgentState;
 use kelson_model::code::Code;
+use kelson_model::feature::Feature;
 use kelson_model::id::AgentId;
 use kelson_model::request::{DeclareGone, Refusal};
 use kelson_model::text::pluralize;
@@ -16,9 +17,6 @@ use crate::lifecycle::{live_on, mark_lost, move_reservations};
 use crate::record::Agent;
 use crate::reply::{Reply, refusal};
 use crate::state::State;
-
-/// The cluster version from which the command waits for fencing. All members must decide alike.
-const FENCE_WAIT_SINCE: u32 = 2;
 
 pub(crate) fn apply(
     state: &mut State,
@@ -50,7 +48,7 @@ pub(crate) fn apply(
 
 /// Refuses while a fenced task may still run on an agent that cannot be reached.
 fn ensure_fenced_off(state: &State, context: &Context, agent: &Agent) -> Result<(), Refusal> {
-    if state.cluster_version < FENCE_WAIT_SINCE {
+    if !state.has(Feature::FenceWait) {
         return Ok(());
     }
     let last = state.last_fenced(agent);

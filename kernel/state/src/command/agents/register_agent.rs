@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use imbl::OrdMap;
 use kelson_model::agent::{AgentDescription, AgentState, Devices};
+use kelson_model::feature::Feature;
 use kelson_model::id::AgentId;
 use kelson_model::resources::{CustomResources, Resources};
 use kelson_model::session::SessionEnd;
@@ -44,7 +45,7 @@ impl RegisterAgent {
     /// once they are supported.
     #[must_use]
     pub fn restricted_to(mut self, cluster_version: u32) -> Self {
-        if cluster_version < 2 {
+        if !Feature::CustomResources.is_in(cluster_version) {
             self.description.devices = Devices::new();
             self.description.resources.custom = CustomResources::default();
         }
@@ -178,7 +179,7 @@ pub(crate) fn apply(state: &mut State, context: &Context, command: &RegisterAgen
 /// Whether an unknown agent joined in entries that a quorum recovery lost. Agent records are never
 /// deleted, so only a recovery leaves gaps below this cluster's ID counter.
 fn has_lost_enrollment(state: &State, id: AgentId, command: &RegisterAgent) -> bool {
-    state.cluster_version >= 4
+    state.has(Feature::LostEnrollments)
         && id <= state.last_agent
         && command.cluster == state.cluster
         && state.agent_by_token(&command.token).is_none()

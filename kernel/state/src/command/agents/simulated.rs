@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use kelson_model::agent::{AgentState, SIMULATED, TAKES_TASKS};
+use kelson_model::feature::Feature;
 use kelson_model::principal::Principal;
 
 use crate::context::Context;
@@ -11,7 +12,7 @@ use crate::state::State;
 
 /// Updates the cordons for an agent that is about to be stored as attached.
 pub(super) fn on_register(state: &mut State, context: &Context, agent: &mut Agent) {
-    if state.cluster_version < 4 {
+    if !state.has(Feature::SimulatedAgents) {
         return;
     }
     if agent.is_simulated() {

@@ -1,12 +1,10 @@
 //! Raises the cluster version, which enables the features that all members now support.
 
 use kelson_model::code::Code;
-use kelson_model::release::RELEASES_SINCE;
 use kelson_model::request::Refusal;
 
 use crate::context::Context;
-use crate::lifecycle::{bind_new_fields, enable_by_default, fill_reservations};
-use crate::object::Object;
+use crate::lifecycle::{enable_by_default, fill_reservations, migrate};
 use crate::reply::{Reply, refusal};
 use crate::state::State;
 
@@ -52,19 +50,6 @@ pub(crate) fn raise_version(state: &mut State, context: &Context, version: u32) 
     } else {
         enable_by_default(state);
     }
-    // Fields that manifests already set take effect now.
-    bind_new_fields(state, current);
-    if current < RELEASES_SINCE && version >= RELEASES_SINCE {
-        assign_releases(state);
-    }
+    migrate(state, current);
     fill_reservations(state, context, None);
-}
-
-/// Groups the retained generations of every object into releases.
-fn assign_releases(state: &mut State) {
-    for object in state.objects.clone().values() {
-        let mut object = Object::clone(object);
-        object.assign_releases(state.template_reader(&object.key));
-        state.put_object(object);
-    }
 }

@@ -7,6 +7,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use kelson_model::feature::Feature;
 use kelson_model::id::{Digest, Index, TaskId};
 use kelson_model::object::RolloutState;
 use kelson_model::quantity::Millis;
@@ -25,12 +26,8 @@ use crate::lifecycle::{Launch, TaskMilestone, emit_task_events, forget, launch, 
 use crate::object::{Object, Quarantine, Status};
 use crate::record::{Seat, SubsetRecord};
 use crate::reply::Reply;
-use crate::state::{SERVICES_SINCE, State};
+use crate::state::State;
 
-/// The cluster version from which refusals are stored with their details.
-const DETAILS_SINCE: u32 = 2;
-/// The cluster version from which a seat's state may shrink gradually while above a lowered limit.
-const SHRINKS_SINCE: u32 = 2;
 /// Minimum delay of a wake-up that a scheduler requests.
 const MIN_WAKE_DELAY: Millis = Millis(10);
 
@@ -175,7 +172,7 @@ pub(crate) fn apply(state: &mut State, context: &Context, command: &CommitTurn) 
     for row in &mut summaries {
         row.details = RefusalDetails::default();
     }
-    let knows_details = state.cluster_version >= DETAILS_SINCE;
+    let knows_details = state.has(Feature::RefusalDetails);
     seat.refusals = Arc::new(if knows_details {
         refusals
     } else {
@@ -373,7 +370,7 @@ fn write_pair(
         return Err(RefusalCode::Beyond.because(reason));
     }
     if let Some(workload) = SubsetRecord::workload_of(&write.key)
-        && state.cluster_version >= SERVICES_SINCE
+        && state.has(Feature::Services)
     {
         if let Some(value) = &write.value {
             SubsetRecord::parse(value, state.cluster_version)
@@ -395,7 +392,7 @@ fn write_pair(
         .as_ref()
         .map_or(0, |value| pair_size(&write.key, value.len()));
     let total = seat.pairs_size.saturating_sub(before).saturating_add(after);
-    let shrinks = after <= before && state.cluster_version >= SHRINKS_SINCE;
+    let shrinks = after <= before && state.has(Feature::ShrinkingSeatState);
     if total > limit && !shrinks {
         let reason = format!("the seat's state would be {total} bytes; the limit is {limit}");
         return Err(RefusalCode::Beyond.because(reason));

@@ -3,8 +3,9 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use kelson_model::backup_spec::{BACKUP_STORE, BACKUPS_SINCE};
+use kelson_model::backup_spec::BACKUP_STORE;
 use kelson_model::code::Code;
+use kelson_model::feature::Feature;
 use kelson_model::framework::{
     Ceiling, Description, FrameworkClaim, FrameworkFailureCause, KindDescription, Limits,
     kind_conflict, name_conflict, serves,
@@ -12,9 +13,9 @@ use kelson_model::framework::{
 use kelson_model::id::Digest;
 use kelson_model::object::{Namespace, ObjectKey};
 use kelson_model::request::Refusal;
-use kelson_model::route::{ROUTE, ROUTES_SINCE};
+use kelson_model::route::ROUTE;
 use kelson_model::text;
-use kelson_model::volume::{SHARED_VOLUMES_SINCE, VOLUME};
+use kelson_model::volume::VOLUME;
 use serde::Deserialize;
 
 use super::commit_turn::pair_size;
@@ -144,7 +145,7 @@ pub fn activation_error(
                 state,
                 command,
                 ROUTE,
-                ROUTES_SINCE,
+                Feature::Routes,
                 state.routes().next().is_some(),
             )
         })
@@ -152,13 +153,13 @@ pub fn activation_error(
             let is_used = state
                 .objects_of_kind(VOLUME)
                 .any(|(key, _)| state.shared_volume_request(key).is_some());
-            displaces_built_in(state, command, VOLUME, SHARED_VOLUMES_SINCE, is_used)
+            displaces_built_in(state, command, VOLUME, Feature::SharedVolumes, is_used)
         })
         .or_else(|| {
             let mut stores = state.objects_of_kind(BACKUP_STORE);
             let is_used =
                 stores.any(|(key, _)| state.backup_store(&key.namespace, &key.name).is_ok());
-            displaces_built_in(state, command, BACKUP_STORE, BACKUPS_SINCE, is_used)
+            displaces_built_in(state, command, BACKUP_STORE, Feature::Backups, is_used)
         });
     if let Some(reason) = taken {
         return Some(not_allowed(reason));
@@ -189,12 +190,12 @@ fn displaces_built_in(
     state: &State,
     command: &InstallFramework,
     kind: &str,
-    since: u32,
+    feature: Feature,
     is_used: bool,
 ) -> Option<String> {
     let has_kind = command.description.kinds.iter().any(|it| it.kind == kind);
     if !has_kind
-        || state.cluster_version < since
+        || !state.has(feature)
         || state.frameworks.values().any(|it| it.kind(kind).is_some())
     {
         return None;
@@ -411,7 +412,8 @@ fn record_failing(state: &mut State, context: &Context, command: &FailFramework)
     let Some(known) = state.frameworks.get(&command.key).map(Arc::clone) else {
         return;
     };
-    let applies = (state.cluster_version >= 3 || state.probations.contains_key(&command.key))
+    let applies = (state.has(Feature::FailingFrameworks)
+        || state.probations.contains_key(&command.key))
         && known.component.as_ref() == Some(&command.component)
         && (known.fault.is_none() || known.cause == FrameworkFailureCause::Failing);
     if applies && command.reason.is_empty() {

@@ -26,8 +26,6 @@ pub struct IsolateWorkload {
 }
 
 impl IsolateWorkload {
-    /// The cluster version that added isolation.
-    pub const SINCE: u32 = crate::state::ISOLATION_SINCE;
     /// The limit per seat. With more failing workloads, the scheduler as a whole counts as failing.
     pub const MAX_PER_SEAT: usize = 100;
 }

@@ -27,11 +27,6 @@ pub struct UpgradeFramework {
     pub probation: Millis,
 }
 
-impl UpgradeFramework {
-    /// The cluster version that introduced probations.
-    pub const SINCE: u32 = 2;
-}
-
 pub(crate) fn apply(
     state: &mut State,
     context: &Context,

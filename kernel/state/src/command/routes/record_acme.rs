@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use kelson_model::feature::Feature;
 use kelson_model::object::ObjectKey;
 
 use crate::context::Context;
@@ -27,7 +28,7 @@ pub(crate) fn apply(state: &mut State, context: &Context, command: &RecordAcme) 
         let route = owner
             .name
             .split_once('.')
-            .filter(|_| state.cluster_version >= 4);
+            .filter(|_| state.has(Feature::CertificateEvents));
         let name = route.map_or(&*owner.name, |it| it.0);
         let owner = &ObjectKey::new(&owner.kind, owner.namespace.clone(), name);
         let message = format!(

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use kelson_model::code::Code;
 use kelson_model::declared::{ApprovalMode, Tenancy, declares_source};
 use kelson_model::drift;
+use kelson_model::feature::Feature;
 use kelson_model::history::{Happening, Outcome};
 use kelson_model::id::Digest;
 use kelson_model::object::{DesiredObject, ObjectKey, PrunePolicy};
@@ -12,7 +13,6 @@ use kelson_model::overrides::Order;
 use kelson_model::reason::HoldReason;
 use kelson_model::release::CommitRef;
 use kelson_model::request::{Accept, Refusal};
-use kelson_model::soak::VERSIONS_SINCE;
 use kelson_model::source::{Pruned, Release, SourceRecord};
 use kelson_model::time::WallTime;
 
@@ -138,7 +138,7 @@ pub(crate) fn apply(
     let replaced =
         Vec::from_iter(touched.map(|key| (key.clone(), state.objects.get(key).cloned())));
     let unfinished = command.unfinished.as_ref();
-    let unfinished = unfinished.filter(|_| state.cluster_version >= 5);
+    let unfinished = unfinished.filter(|_| state.has(Feature::UnfinishedRevisions));
     let widened = unfinished.map_or(0, |it| announced(it.widened));
     let first_widened = staged.objects.len().saturating_sub(widened);
     for (at, desired) in staged.objects.iter().enumerate() {
@@ -246,14 +246,14 @@ pub(crate) fn apply(
     overrides
         .retain(|it| !matches!(&it.order, Order::Approve(plan) if command.released.contains(plan)));
     let has_confirmed = |is: fn(&HoldReason) -> bool| used.iter().any(|it| is(&it.reason));
-    let takes_selection = match state.cluster_version {
+    let takes_selection = match state.has(Feature::SourceTracking) {
         // At a pinned or promoted revision, a new selection is held until it is confirmed.
-        VERSIONS_SINCE.. => {
+        true => {
             source.selection.is_none()
                 || source.pin(context.wall).is_none()
                 || has_confirmed(HoldReason::is_destructive)
         }
-        version => version >= 4 && (is_new || is_confirmed),
+        false => state.has(Feature::SourceSelections) && (is_new || is_confirmed),
     };
     let selection = match takes_selection {
         true => state.selection(&command.source),

@@ -2,12 +2,12 @@
 
 use kelson_model::code::Code;
 use kelson_model::declared;
+use kelson_model::feature::Feature;
 use kelson_model::history::{Change, Happening, Operation, Outcome};
 use kelson_model::object::{Health, Sync};
 use kelson_model::overrides::Order;
 use kelson_model::reason::{HoldReason, KeptReason};
 use kelson_model::request::{Refusal, SourceReport};
-use kelson_model::soak::VERSIONS_SINCE;
 use kelson_model::source::{Fault, Held, HeldDeletion, Kept, SourceRecord};
 
 use super::set_override::expire_overrides;
@@ -81,10 +81,10 @@ pub(crate) fn apply(
         applied_by: command.applied_by.clone(),
         ..before.clone()
     };
-    if state.cluster_version >= 4 {
+    if state.has(Feature::HeldDeletions) {
         after.held_deletion = held_deletion(&after);
     }
-    if state.cluster_version >= VERSIONS_SINCE {
+    if state.has(Feature::SourceTracking) {
         after.outlook = command.outlook.clone();
         update_baselines(&mut after);
         let selection = &command.outlook.selection;

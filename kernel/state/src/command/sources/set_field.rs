@@ -2,6 +2,7 @@
 
 use kelson_model::code::Code;
 use kelson_model::drift::ManualField;
+use kelson_model::feature::Feature;
 use kelson_model::history::{Happening, Operation, Outcome};
 use kelson_model::image_pins::{TagUse, unpin_changed};
 use kelson_model::object::DesiredObject;
@@ -64,9 +65,9 @@ pub(crate) fn apply(
         )
     })?;
     let reader = state.template_reader(&command.object);
-    let programs = match state.cluster_version {
-        3.. => reader.programs(&spec),
-        _ => Vec::new(),
+    let programs = match state.has(Feature::ImageUnpinning) {
+        true => reader.programs(&spec),
+        false => Vec::new(),
     };
     unpin_changed(&before, &mut spec, pointer, &programs);
     for (place, template) in reader.read(&spec).into_iter().enumerate() {

@@ -1,12 +1,12 @@
 //! Sets or lifts a suspension, pin, promotion or approval.
 
 use kelson_model::code::Code;
+use kelson_model::feature::Feature;
 use kelson_model::history::{Happening, Outcome};
 use kelson_model::id::Revision;
 use kelson_model::overrides::{Automatic, Order, Override, SetOverride};
 use kelson_model::principal::Principal;
 use kelson_model::request::Refusal;
-use kelson_model::soak::VERSIONS_SINCE;
 use kelson_model::source::SourceRecord;
 
 use super::override_checks::{
@@ -32,8 +32,8 @@ pub(crate) fn apply(
         .iter()
         .position(|it| order.replaces(&it.order));
     let before = before.map(|place| record.overrides.remove(place));
-    let by_team = command.by_team && state.cluster_version >= 4;
-    let is_checked = state.cluster_version >= VERSIONS_SINCE;
+    let by_team = command.by_team && state.has(Feature::TeamOperators);
+    let is_checked = state.has(Feature::SourceTracking);
     let binds = |it: &&Override| {
         it.binds_team() && (is_checked || !matches!(it.order, Order::Suspend(Some(_))))
     };

@@ -1,8 +1,8 @@
 //! Records an agent's task status updates. Each (task, sequence) is applied once, and a terminal
 //! state is final.
 
+use kelson_model::feature::Feature;
 use kelson_model::id::{AgentId, TaskId};
-use kelson_model::restart::RESTARTS_SINCE;
 use kelson_model::task::{CheckState, ExitCause, TaskState, TaskStatus};
 use kelson_model::time::ClusterTime;
 use serde::Deserialize;
@@ -31,12 +31,14 @@ impl RecordStatuses {
     /// Strips the exit causes and restarts that this cluster version does not support.
     #[must_use]
     pub fn restricted_to(mut self, cluster_version: u32) -> Self {
-        if cluster_version < RESTARTS_SINCE {
+        if !Feature::Restarts.is_in(cluster_version) {
             self.statuses.iter_mut().for_each(|it| it.restarts = None);
         }
         let statuses = self.statuses.iter_mut();
         for exit in statuses.filter_map(|status| status.exit.as_mut()) {
-            if cluster_version < 2 && exit.cause == Some(ExitCause::MachineUnfit) {
+            if !Feature::MachineUnfit.is_in(cluster_version)
+                && exit.cause == Some(ExitCause::MachineUnfit)
+            {
                 exit.cause = None;
             }
         }

@@ -1,9 +1,9 @@
 //! Returns one workload to an earlier release, until git has a new one.
 
 use kelson_model::code::Code;
+use kelson_model::feature::Feature;
 use kelson_model::history::Operation;
 use kelson_model::overrides::Override;
-use kelson_model::release::RELEASES_SINCE;
 use kelson_model::request::Refusal;
 use kelson_model::rollback::{RollbackStatus, UndoRollout};
 use kelson_model::workload_record::GenerationCause;
@@ -38,8 +38,7 @@ pub(crate) fn apply(
     }
     let target = checked_target(state, &before, UndoTarget::Generation(command.to))?;
     let restores = target.restored_number();
-    if state.cluster_version >= RELEASES_SINCE && before.is_rolled_back(restores) && !command.anyway
-    {
+    if state.has(Feature::Releases) && before.is_rolled_back(restores) && !command.anyway {
         return Err(refusal(
             Code::RollbackRefused,
             format!("cannot return {key} to release {restores}: it was rolled back"),

@@ -169,3 +169,21 @@ fn hold_traffic_is_rejected_while_a_member_would_ignore_it() {
     world.done(raise(4));
     assert_eq!(check_cluster_version(&set(true), &world.state), Ok(()));
 }
+
+#[test]
+fn only_the_table_of_features_compares_the_cluster_version_with_a_number() {
+    let mut paths = vec![std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("src")];
+    while let Some(path) = paths.pop() {
+        if let Ok(entries) = path.read_dir() {
+            paths.extend(entries.map(|it| it.unwrap().path()));
+            continue;
+        }
+        let text = std::fs::read_to_string(&path).unwrap();
+        for rest in text.split("cluster_version ").skip(1) {
+            let operand = rest.strip_prefix(['<', '>']).unwrap_or_default();
+            let operand = operand.trim_start_matches(['=', ' ']);
+            let is_number = operand.starts_with(|it: char| it.is_ascii_digit());
+            assert!(!is_number, "{}: use a `Feature`", path.display());
+        }
+    }
+}
