@@ -1,10 +1,10 @@
 //! Applies one log entry to the state, deterministically.
 //!
 //! *Flow:* `apply` checks whether the request is a duplicate, executes the command, which has its
-//! own file, and caches the reply for the client. *Guarantees:* the same entries produce the same
-//! state on every member. A command that is rejected, or was authorized under outdated rules, has
-//! no effect, although the index and time advance. *Assumes:* the caller passes each entry once, in
-//! log order.
+//! own file, settles the derived tables, and caches the reply for the client. *Guarantees:* the
+//! same entries produce the same state on every member. A command that is rejected, or was
+//! authorized under outdated rules, has no effect, although the index and time advance. *Assumes:*
+//! the caller passes each entry once, in log order.
 
 use kelson_model::code::Code;
 use kelson_model::id::Index;
@@ -13,7 +13,7 @@ use kelson_model::request::Submission;
 use crate::codec::{command_form, min_cluster_version};
 use crate::context::Context;
 use crate::entry::Entry;
-use crate::lifecycle::{after_entry, settle_task_network};
+use crate::lifecycle::settle;
 use crate::record::AuditRecord;
 use crate::reply::{Reply, refusal};
 use crate::state::{DedupStatus, State};
@@ -61,14 +61,8 @@ pub fn apply_versioned(state: &mut State, index: Index, entry: &Entry, since: u3
         Some(_) | None => Ok(()),
     });
     let applied = allowed.and_then(|()| entry.command.apply(state, &context));
-    let reply = match applied.and_then(|it| settle_task_network(state, &context).map(|()| it)) {
+    let reply = match applied.and_then(|it| settle(state, &before, &context).map(|()| it)) {
         Ok(reply) => {
-            after_entry(state, &context);
-            state.settle_services();
-            state.track_unaccounted(&before);
-            state.release_start_holds(&before);
-            state.reassign_changed_policies(&before);
-            emit_loss_events(&before, state, &context);
             // While the clone exists, every write copies the data first.
             drop(before);
             reply
@@ -117,22 +111,4 @@ fn session_expired() -> Reply {
         "this client's session has expired, so the outcome of the request is unknown",
         "check whether the request was applied; if not, retry with a new client ID",
     ))
-}
-
-/// Emits an event when a mass agent failure suspends the handling of lost tasks, and when it
-/// resumes.
-fn emit_loss_events(before: &State, state: &mut State, context: &Context) {
-    let event = match (
-        before.losses().limit_message(),
-        state.losses().limit_message(),
-    ) {
-        (None, Some(why)) => context.event("LossesHeld", None, why),
-        (Some(_), None) => {
-            state.release_losses(context.now);
-            let message = "enough agents are reachable again: tasks on the others are replaced according to their workloads' settings";
-            context.event("LossesReleased", None, message.to_owned())
-        }
-        (None, None) | (Some(_), Some(_)) => return,
-    };
-    state.push_event(event);
 }

@@ -84,7 +84,7 @@ pub(crate) fn delete_unused_frameworks(state: &mut State) -> Vec<ObjectKey> {
 }
 
 /// Deletes the frameworks that an entry has left unused, with an event for each.
-pub(crate) fn after_entry(state: &mut State, context: &Context) {
+pub(super) fn settle_frameworks(state: &mut State, context: &Context) {
     for key in delete_unused_frameworks(state) {
         let message = format!("framework {} was deleted: it is no longer in use", key.name);
         state.push_event(context.event("FrameworkGone", Some(&key), message));

@@ -15,6 +15,7 @@ mod rename;
 mod reservations;
 mod restarts;
 pub mod rollback;
+mod settle;
 mod spec_diff;
 mod stop;
 mod task_network;
@@ -30,7 +31,7 @@ pub(crate) use self::eviction::{
 };
 pub use self::frameworks::deletion_blocker;
 pub(crate) use self::frameworks::{
-    after_entry, bind_objects, delete_unused_frameworks, is_terminating, kinds_of, objects_of,
+    bind_objects, delete_unused_frameworks, is_terminating, kinds_of, objects_of,
 };
 pub(crate) use self::launch::{Launch, launch};
 pub(crate) use self::lost_tasks::{live_on, mark_lost};
@@ -42,9 +43,10 @@ pub(crate) use self::removal::{finish_unordered_removals, task_blocking_removal}
 pub(crate) use self::rename::rename;
 pub(crate) use self::reservations::{fill_reservations, move_reservations, reconcile_reservations};
 pub(crate) use self::restarts::record_restarts;
+pub(crate) use self::settle::settle;
 pub(crate) use self::spec_diff::changed_fields;
 pub(crate) use self::stop::order_stop;
-pub(crate) use self::task_network::{default_range_beside, enable_by_default, settle_task_network};
+pub(crate) use self::task_network::{default_range_beside, enable_by_default};
 pub(crate) use self::task_retention::forget;
 pub(crate) use self::termination::terminate_task;
 pub(crate) use self::volume_notes::clear_notes;

@@ -59,7 +59,7 @@ pub(crate) fn default_range_beside(
 ///
 /// # Errors
 /// The entry declares settings that would break the cluster.
-pub(crate) fn settle_task_network(state: &mut State, context: &Context) -> Result<(), Refusal> {
+pub(super) fn settle_task_network(state: &mut State, context: &Context) -> Result<(), Refusal> {
     if state.take_stale_settings() && state.has(Feature::TaskNetwork) {
         let (old, settings) = (state.task_network(), wanted_settings(state)?);
         if settings != old.settings {

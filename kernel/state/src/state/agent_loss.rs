@@ -17,6 +17,7 @@ use kelson_model::time::ClusterTime;
 
 use super::State;
 use super::workloads::template_of;
+use crate::context::Context;
 use crate::record::Agent;
 use crate::tasks::TaskRef;
 
@@ -139,9 +140,22 @@ impl State {
         self.directory.fleet().real.known > 0
     }
 
-    /// Records that the cluster is back within the loss limit.
-    pub(crate) fn release_losses(&mut self, now: ClusterTime) {
-        self.records.losses_released = now;
+    /// Emits an event when a mass agent failure suspends the handling of lost tasks, and records
+    /// when it resumes.
+    pub(crate) fn settle_losses(&mut self, before: &Self, context: &Context) {
+        let event = match (
+            before.losses().limit_message(),
+            self.losses().limit_message(),
+        ) {
+            (None, Some(why)) => context.event("LossesHeld", None, why),
+            (Some(_), None) => {
+                self.records.losses_released = context.now;
+                let message = "enough agents are reachable again: tasks on the others are replaced according to their workloads' settings";
+                context.event("LossesReleased", None, message.to_owned())
+            }
+            (None, None) | (Some(_), Some(_)) => return,
+        };
+        self.push_event(event);
     }
 
     /// Sets or removes the percentage of agents that may be lost at once.

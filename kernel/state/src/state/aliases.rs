@@ -23,7 +23,7 @@ impl State {
     fn claimants<'a>(&'a self, alias: &'a ScopedName) -> impl Iterator<Item = ScopedName> + 'a {
         let from = self
             .service_index
-            .aliases
+            .aliases()
             .range((alias.clone(), String::new())..);
         from.take_while(move |it| it.0 == *alias)
             .map(|it| alias.sibling(&it.1))
@@ -75,7 +75,7 @@ impl State {
             return Ok(());
         }
         self.settle_services();
-        for key in written.take_while(|_| !self.service_index.aliases.is_empty()) {
+        for key in written.take_while(|_| !self.service_index.aliases().is_empty()) {
             if let Some(why) = self.alias_conflict(key) {
                 let hint = "remove it from `network.aliases`, or use separate namespaces";
                 return Err(refusal(Code::BadNetwork, format!("{key}: {why}"), hint));

@@ -47,7 +47,7 @@ impl State {
     /// The objects that have a [`ScaleState`], by workload ID.
     pub fn autoscaled(&self) -> impl Iterator<Item = &Arc<Object>> {
         self.directory
-            .autoscaled
+            .autoscaled()
             .iter()
             .filter_map(|it| self.object_of(*it))
     }

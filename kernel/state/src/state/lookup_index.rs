@@ -45,7 +45,7 @@ pub(super) struct LookupIndex {
     /// Agents that may have a deadline.
     with_deadlines: OrdSet<AgentId>,
     /// Ready agents that have a condition.
-    pub(super) with_conditions: OrdSet<AgentId>,
+    with_conditions: OrdSet<AgentId>,
     /// Agents that may have unreported volumes.
     awaited: OrdSet<AgentId>,
     /// The agents that hold each namespace's reservations.
@@ -54,9 +54,9 @@ pub(super) struct LookupIndex {
     /// The object of each workload, which is looked up for every task.
     workloads: OrdMap<WorkloadId, Arc<Object>>,
     /// Workloads whose count the autoscaler sets.
-    pub(super) autoscaled: OrdSet<WorkloadId>,
+    autoscaled: OrdSet<WorkloadId>,
     /// Objects that are not in sync with their source.
-    pub(super) unsynced: OrdSet<ObjectKey>,
+    unsynced: OrdSet<ObjectKey>,
     handlers: OrdMap<String, Handlers>,
     terminating: OrdSet<ObjectKey>,
     /// Tasks with open agent drift.
@@ -156,6 +156,23 @@ impl LookupIndex {
                 (true, true) | (false, false) => None,
             };
         }
+    }
+
+    /// Forgets a key that no longer has an object.
+    pub(super) fn forget_key(&mut self, key: &ObjectKey) {
+        self.unsynced.remove(key);
+    }
+
+    pub(super) fn unsynced(&self) -> &OrdSet<ObjectKey> {
+        &self.unsynced
+    }
+
+    pub(super) fn autoscaled(&self) -> &OrdSet<WorkloadId> {
+        &self.autoscaled
+    }
+
+    pub(super) fn with_conditions(&self) -> &OrdSet<AgentId> {
+        &self.with_conditions
     }
 
     /// Forgets the object of a workload.

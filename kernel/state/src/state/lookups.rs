@@ -32,7 +32,7 @@ impl State {
 
     /// The objects that are not in sync with their source.
     pub(crate) fn unsynced_objects(&self) -> impl Iterator<Item = &Object> {
-        let keys = self.directory.unsynced.iter();
+        let keys = self.directory.unsynced().iter();
         keys.filter_map(|key| self.objects.get(key).map(AsRef::as_ref))
     }
 }

@@ -9,7 +9,7 @@ use crate::record::Agent;
 impl State {
     /// The ready agents that have a condition.
     pub fn agents_with_conditions(&self) -> impl Iterator<Item = &Agent> + '_ {
-        let ids = self.directory.with_conditions.iter();
+        let ids = self.directory.with_conditions().iter();
         ids.filter_map(|id| self.agents.get(id)).map(AsRef::as_ref)
     }
 

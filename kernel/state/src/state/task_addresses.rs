@@ -10,8 +10,10 @@ use imbl::{OrdMap, OrdSet};
 use kelson_model::address_range::AddressRange;
 use kelson_model::agent::AgentState;
 use kelson_model::capability::Capability;
+use kelson_model::cluster::CLUSTER;
 use kelson_model::discovery::HOST_ID;
 use kelson_model::id::{AgentId, Digest, TaskId, WorkloadId};
+use kelson_model::object::ObjectKey;
 use kelson_model::task_network::{Block, GROUP, NetworkSettings};
 
 use super::{Records, State};
@@ -29,7 +31,7 @@ pub(super) struct AddressIndex {
     /// Empty between entries.
     stale: OrdSet<AgentId>,
     /// Whether a Cluster object was written. False between entries.
-    pub(super) are_settings_stale: bool,
+    are_settings_stale: bool,
 }
 
 impl AddressIndex {
@@ -136,6 +138,11 @@ impl State {
         self.records.task_network = Some(network);
         self.touch_all_leases();
         self.touch_all_services();
+    }
+
+    /// Marks the network settings as stale, if this object declares them.
+    pub(super) fn touch_network_settings(&mut self, key: &ObjectKey) {
+        self.address_index.are_settings_stale |= key.kind == CLUSTER;
     }
 
     pub(crate) fn touch_lease(&mut self, agent: AgentId) {

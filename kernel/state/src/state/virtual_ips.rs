@@ -26,12 +26,16 @@ use crate::record::{AddressPool, ServiceRecord, SubsetRecord};
 pub(super) struct ServiceIndex {
     used: OrdSet<Ipv4Addr>,
     /// Each alias with the name of a service that asks for it.
-    pub(super) aliases: OrdSet<(ScopedName, String)>,
+    aliases: OrdSet<(ScopedName, String)>,
     /// Empty between entries.
     stale: OrdSet<ScopedName>,
 }
 
 impl ServiceIndex {
+    pub(super) fn aliases(&self) -> &OrdSet<(ScopedName, String)> {
+        &self.aliases
+    }
+
     pub(super) fn from_records(records: &Records) -> Self {
         Self {
             used: allocated(records).collect(),
@@ -123,7 +127,7 @@ impl State {
 
     /// Marks an object's name as stale, if the object is a service as it is stored now.
     pub(crate) fn touch_service(&mut self, key: &ObjectKey) {
-        self.address_index.are_settings_stale |= key.kind == CLUSTER;
+        self.touch_network_settings(key);
         if self.has(Feature::Services)
             && self.objects.get(key).is_some_and(|it| self.is_service(it))
         {

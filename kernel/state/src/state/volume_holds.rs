@@ -22,14 +22,14 @@ impl State {
     /// The volumes that are held.
     pub fn held_volumes(&self) -> impl Iterator<Item = &Arc<Volume>> {
         self.volume_index
-            .held
+            .held()
             .iter()
             .filter_map(|it| self.volumes.get(it))
     }
 
     /// The held volume that keeps a task from starting.
     pub fn volume_hold(&self, task: TaskRef<'_>) -> Option<&Arc<Volume>> {
-        if self.volume_index.held.is_empty() || task.state() != TaskState::Staging {
+        if self.volume_index.held().is_empty() || task.state() != TaskState::Staging {
             return None;
         }
         let own = self.volumes_of_slot(task.object(), task.slot());

@@ -29,10 +29,14 @@ pub(super) struct VolumeIndex {
     /// Only current volumes.
     owned: OrdMap<ObjectKey, OrdSet<SlotKey>>,
     on_agents: OrdMap<AgentId, OrdSet<VolumeId>>,
-    pub(super) held: OrdSet<VolumeId>,
+    held: OrdSet<VolumeId>,
 }
 
 impl VolumeIndex {
+    pub(super) fn held(&self) -> &OrdSet<VolumeId> {
+        &self.held
+    }
+
     pub(super) fn from_records(records: &Records) -> Self {
         let mut index = Self::default();
         for volume in records.volumes.values() {

@@ -122,7 +122,7 @@ impl State {
     pub(crate) fn rekey_object(&mut self, from: &ObjectKey, to: &ObjectKey) {
         self.touch_service(from);
         if let Some(object) = self.records.objects.remove(from) {
-            self.directory.unsynced.remove(from);
+            self.directory.forget_key(from);
             self.add_tombstone(RowKey::Object(Arc::new(from.clone())));
             self.put_object(Object {
                 key: to.clone(),
@@ -158,7 +158,7 @@ impl State {
     pub(crate) fn orphan_tasks(&mut self, key: &ObjectKey) -> Option<WorkloadId> {
         self.touch_service(key);
         let object = self.records.objects.remove(key)?;
-        self.directory.unsynced.remove(key);
+        self.directory.forget_key(key);
         self.index_namespace(key);
         let workload = object.workload?;
         self.priority_index.forget(workload);
