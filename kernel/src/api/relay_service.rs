@@ -8,7 +8,6 @@ use kelson_model::id::Digest;
 use kelson_proto::v1;
 use kelson_proto::v1::relayed_failure::Kind;
 use kelson_proto::v1::relayed_outcome::Outcome;
-use kelson_state::command::{ChangeUpgrade, Command};
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Response, Status, Streaming};
 
@@ -128,7 +127,7 @@ async fn propose(kernel: &Kernel, entry: &[u8]) -> Outcome {
         })
     };
     let entry = match codec::decode_entry(entry) {
-        Ok(decoded) if is_forwardable(&decoded.entry.command) => decoded.entry,
+        Ok(decoded) if decoded.entry.command.is_forwardable() => decoded.entry,
         Ok(_) => {
             return fail(
                 Kind::Refused,
@@ -163,114 +162,15 @@ async fn propose(kernel: &Kernel, entry: &[u8]) -> Outcome {
     }
 }
 
-/// Whether a command originates from a client, an agent or a member rather than a leader loop.
-fn is_forwardable(command: &Command) -> bool {
-    match command {
-        Command::RegisterAgent(_)
-        | Command::SetAgentState(_)
-        | Command::RecordStatuses(_)
-        | Command::RecordAgentDrift(_)
-        | Command::Stage(_)
-        | Command::Accept(_)
-        | Command::ReportSource(_)
-        | Command::RecordDrift(_)
-        | Command::SetField(_)
-        | Command::StopTask(_)
-        | Command::Confirm(_)
-        | Command::SetNamespace(_)
-        | Command::DrainAgent(_)
-        | Command::CordonAgent(_)
-        | Command::ResumeAgent(_)
-        | Command::DeclareGone(_)
-        | Command::SetLossLimit(_)
-        | Command::ResetLossLimit(_)
-        | Command::SetVirtualIpRange(_)
-        | Command::FinishRestore(_)
-        | Command::MoveTasks(_)
-        | Command::SkipWorkload(_)
-        | Command::RestartWorkload(_)
-        | Command::UndoRollout(_)
-        | Command::CreateBackup(_)
-        | Command::AcceptRepository(_)
-        | Command::TestBackup(_)
-        | Command::RecordTaskAccess(_)
-        | Command::SetOverride(_)
-        | Command::RecordFate(_)
-        | Command::AskFetch(_)
-        | Command::DeclareSource(_)
-        | Command::RemoveObject(_)
-        | Command::DeleteVolume(_)
-        | Command::ChangeVolumes(_)
-        | Command::AdmitMember(_)
-        | Command::RecordMember(_)
-        | Command::RemoveMember(_)
-        | Command::CreateToken(_)
-        | Command::UseToken(_)
-        | Command::RevokeToken(_)
-        | Command::GrantRole(_)
-        | Command::RevokeRole(_)
-        | Command::LockOut(_)
-        | Command::Unlock(_)
-        | Command::SetProvider(_)
-        | Command::SetConfig(_)
-        | Command::RecordShipping(_)
-        | Command::RecordAudit(_)
-        | Command::RotateCa(_)
-        | Command::ChangeWorkloadCa(_)
-        | Command::AcknowledgeCaRotation(_)
-        | Command::RecordBlobs(_)
-        | Command::RecordUnknownTasks(_)
-        | Command::RecordProxy(_)
-        | Command::RecordNodeHealth(_)
-        | Command::RecordVolumes(_)
-        | Command::CallFramework(_)
-        | Command::RecordTaskMessages(_)
-        | Command::AgentBatch(_) => true,
-        #[cfg(feature = "faults")]
-        Command::Note(_) => true,
-        Command::ChangeUpgrade(change) => match **change {
-            ChangeUpgrade::Requested(_) | ChangeUpgrade::Reported(..) => true,
-            ChangeUpgrade::Halt(_) | ChangeUpgrade::AdvanceWithoutRestart(_) => false,
-        },
-        Command::BootstrapCluster(_)
-        | Command::CommitTurn(_)
-        | Command::InstallFramework(_)
-        | Command::FailFramework(_)
-        | Command::UpgradeFramework(_)
-        | Command::EndProbation(_)
-        | Command::IsolateWorkload(_)
-        | Command::AdvanceUpgrade(_)
-        | Command::SetClusterVersion(_)
-        | Command::SetClock(_)
-        | Command::RecordNotified(_)
-        | Command::RecordAlerts(_)
-        | Command::Scale(_)
-        | Command::RecordRouteStatuses(_)
-        | Command::RecordAcme(_)
-        | Command::RecordBackups(_)
-        | Command::RecordRepository(_)
-        | Command::DeclareAllLost(_)
-        | Command::SetNetworkFault(_)
-        | Command::ProcessAgentDeadlines(_)
-        | Command::HealTasks(_)
-        | Command::AdvanceVolumes(_)
-        | Command::Preempt(_)
-        | Command::EnforceQuota(_)
-        | Command::ForgetBlobs(_) => false,
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use kelson_model::cluster::ClusterChange;
     use kelson_model::id::MemberId;
-    use kelson_state::command::AdvanceUpgrade;
-
-    use super::*;
+    use kelson_state::command::{AdvanceUpgrade, ChangeUpgrade, Command};
 
     #[test]
     fn leader_only_upgrade_commands_cannot_be_forwarded() {
-        let is_taken = |change| is_forwardable(&Command::ChangeUpgrade(Box::new(change)));
+        let is_taken = |change| Command::ChangeUpgrade(Box::new(change)).is_forwardable();
         let (leader, present) = (MemberId(1), Vec::new());
         let sight = AdvanceUpgrade { leader, present };
         assert!(!is_taken(ChangeUpgrade::AdvanceWithoutRestart(sight)));

@@ -13,7 +13,9 @@ use kelson_model::text;
 use kelson_model::volume_transfer::ChangeVolumes;
 
 use crate::authz::AccessScope;
-use crate::command::{ChangeUpgrade, Command, RecordAudit, RotateCa};
+use crate::command::{
+    ChangeUpgrade, Command, RecordAudit, RotateCa, leader_commands, member_commands,
+};
 use crate::state::State;
 
 impl Command {
@@ -172,51 +174,13 @@ impl Command {
                     return None;
                 }
             },
-            Self::BootstrapCluster(_)
-            | Self::RegisterAgent(_)
-            | Self::SetAgentState(_)
-            | Self::RecordStatuses(_)
-            | Self::RecordAgentDrift(_)
-            | Self::AgentBatch(_)
-            | Self::ProcessAgentDeadlines(_)
-            | Self::HealTasks(_)
-            | Self::AdvanceVolumes(_)
-            | Self::Preempt(_)
-            | Self::EnforceQuota(_)
-            | Self::CommitTurn(_)
-            | Self::InstallFramework(_)
-            | Self::UpgradeFramework(_)
-            | Self::EndProbation(_)
-            | Self::IsolateWorkload(_)
-            | Self::AdvanceUpgrade(_)
-            | Self::FailFramework(_)
+            leader_commands!()
+            | member_commands!()
             | Self::Stage(_)
             | Self::ReportSource(_)
             | Self::RecordDrift(_)
             | Self::RecordFate(_)
-            | Self::AskFetch(_)
-            | Self::RecordNotified(_)
-            | Self::RecordAlerts(_)
-            | Self::Scale(_)
-            | Self::RecordRouteStatuses(_)
-            | Self::RecordAcme(_)
-            | Self::ChangeWorkloadCa(_)
-            | Self::RecordShipping(_)
-            | Self::RecordBackups(_)
-            | Self::RecordRepository(_)
-            | Self::DeclareAllLost(_)
-            | Self::SetClusterVersion(_)
-            | Self::SetClock(_)
-            | Self::RecordMember(_)
-            | Self::AcknowledgeCaRotation(_)
-            | Self::RecordBlobs(_)
-            | Self::ForgetBlobs(_)
-            | Self::RecordUnknownTasks(_)
-            | Self::RecordProxy(_)
-            | Self::RecordNodeHealth(_)
-            | Self::SetNetworkFault(_)
-            | Self::RecordVolumes(_)
-            | Self::RecordTaskMessages(_) => return None,
+            | Self::AskFetch(_) => return None,
         };
         Some(text::message(&about))
     }

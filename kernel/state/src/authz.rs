@@ -30,7 +30,7 @@ use kelson_model::time::{ClusterTime, WallTime};
 use serde::{Deserialize, Serialize};
 
 use self::edits::needs_cluster_admin;
-use crate::command::{ChangeUpgrade, Command, RecordAudit};
+use crate::command::{ChangeUpgrade, Command, RecordAudit, leader_commands, member_commands};
 use crate::record::{Grant, GrantKey};
 use crate::reply::refusal;
 use crate::state::State;
@@ -616,47 +616,7 @@ impl Command {
                     (Role::Member, AccessScope::ClusterWide)
                 }
             },
-            // Commands that members propose, for themselves or for agents.
-            Self::BootstrapCluster(_)
-            | Self::RegisterAgent(_)
-            | Self::SetAgentState(_)
-            | Self::RecordStatuses(_)
-            | Self::RecordAgentDrift(_)
-            | Self::AgentBatch(_)
-            | Self::ProcessAgentDeadlines(_)
-            | Self::HealTasks(_)
-            | Self::AdvanceVolumes(_)
-            | Self::Preempt(_)
-            | Self::EnforceQuota(_)
-            | Self::CommitTurn(_)
-            | Self::InstallFramework(_)
-            | Self::UpgradeFramework(_)
-            | Self::EndProbation(_)
-            | Self::IsolateWorkload(_)
-            | Self::AdvanceUpgrade(_)
-            | Self::SetClusterVersion(_)
-            | Self::SetClock(_)
-            | Self::RecordNotified(_)
-            | Self::RecordAlerts(_)
-            | Self::Scale(_)
-            | Self::RecordRouteStatuses(_)
-            | Self::RecordAcme(_)
-            | Self::ChangeWorkloadCa(_)
-            | Self::RecordShipping(_)
-            | Self::RecordBackups(_)
-            | Self::RecordRepository(_)
-            | Self::DeclareAllLost(_)
-            | Self::RecordMember(_)
-            | Self::AcknowledgeCaRotation(_)
-            | Self::RecordBlobs(_)
-            | Self::ForgetBlobs(_)
-            | Self::RecordUnknownTasks(_)
-            | Self::RecordProxy(_)
-            | Self::RecordNodeHealth(_)
-            | Self::SetNetworkFault(_)
-            | Self::RecordTaskMessages(_)
-            | Self::RecordVolumes(_)
-            | Self::FailFramework(_) => (Role::Member, AccessScope::ClusterWide),
+            leader_commands!() | member_commands!() => (Role::Member, AccessScope::ClusterWide),
             Self::UseToken(_) => return None,
             #[cfg(feature = "next")]
             Self::Note(_) => (Role::Operator, AccessScope::ClusterWide),

@@ -1,4 +1,4 @@
-//! The `Command` enum, and the dispatch of each variant to its handler.
+//! The `Command` enum, who proposes each variant, and its dispatch to a handler.
 
 use kelson_model::overrides::SetOverride;
 use kelson_model::request;
@@ -6,37 +6,6 @@ use kelson_model::request::{Refusal, Request};
 use serde::Deserialize;
 
 use super::*;
-use crate::command::access::{
-    acknowledge_ca_rotation, change_workload_ca, create_token, grant_role, lock_out, revoke_role,
-    revoke_token, rotate_ca, set_provider, unlock, use_token,
-};
-use crate::command::agents::{
-    agent_state, batch, cordon_agent, declare_gone, drain_agent, node_health, process_deadlines,
-    record_agent_drift, record_proxy, record_unknown_tasks, register_agent, set_loss_limit,
-};
-use crate::command::cluster::{
-    admit_member, advance_upgrade, bootstrap, change_upgrade, config, declare_all_lost,
-    finish_restore, record_member, remove_member, set_clock, set_cluster_version,
-    set_virtual_ip_range,
-};
-use crate::command::frameworks::{
-    call_framework, commit_turn, end_probation, install_framework, isolate_workload, skip_workload,
-    upgrade_framework,
-};
-use crate::command::routes::{record_acme, record_route_statuses};
-use crate::command::sources::{
-    accept, confirm, declare_source, record_alerts, record_drift, record_notified,
-    record_revision_health, remove_object, report_source, request_fetch, set_field, set_namespace,
-    set_override, stage,
-};
-use crate::command::storage::{
-    advance_volumes, backups, change_volumes, delete_volume, forget_blobs, record_blobs,
-    record_volumes, repositories,
-};
-use crate::command::tasks::{
-    enforce_quota, move_tasks, preempt, record_statuses, record_task_messages, restart_workload,
-    scale, stop_task, undo_rollout,
-};
 use crate::context::Context;
 use crate::reply::Reply;
 use crate::state::State;
@@ -294,6 +263,62 @@ pub enum Command {
     Note(Note),
 }
 
+/// Matches the commands that only the leader proposes. They need the member role, are not audited,
+/// and cannot be forwarded.
+macro_rules! leader_commands {
+    () => {
+        Command::BootstrapCluster(_)
+            | Command::CommitTurn(_)
+            | Command::InstallFramework(_)
+            | Command::FailFramework(_)
+            | Command::UpgradeFramework(_)
+            | Command::EndProbation(_)
+            | Command::IsolateWorkload(_)
+            | Command::AdvanceUpgrade(_)
+            | Command::SetClusterVersion(_)
+            | Command::SetClock(_)
+            | Command::RecordNotified(_)
+            | Command::RecordAlerts(_)
+            | Command::Scale(_)
+            | Command::RecordRouteStatuses(_)
+            | Command::RecordAcme(_)
+            | Command::RecordBackups(_)
+            | Command::RecordRepository(_)
+            | Command::DeclareAllLost(_)
+            | Command::SetNetworkFault(_)
+            | Command::ProcessAgentDeadlines(_)
+            | Command::HealTasks(_)
+            | Command::AdvanceVolumes(_)
+            | Command::Preempt(_)
+            | Command::EnforceQuota(_)
+            | Command::ForgetBlobs(_)
+    };
+}
+
+/// Matches the commands that any member proposes, for itself or for an agent. They need the member
+/// role and are not audited, except for a rotation of the workload CA that a user requests.
+macro_rules! member_commands {
+    () => {
+        Command::RegisterAgent(_)
+            | Command::SetAgentState(_)
+            | Command::RecordStatuses(_)
+            | Command::RecordAgentDrift(_)
+            | Command::AgentBatch(_)
+            | Command::ChangeWorkloadCa(_)
+            | Command::RecordShipping(_)
+            | Command::RecordMember(_)
+            | Command::AcknowledgeCaRotation(_)
+            | Command::RecordBlobs(_)
+            | Command::RecordUnknownTasks(_)
+            | Command::RecordProxy(_)
+            | Command::RecordNodeHealth(_)
+            | Command::RecordTaskMessages(_)
+            | Command::RecordVolumes(_)
+    };
+}
+
+pub(crate) use {leader_commands, member_commands};
+
 impl From<Request> for Command {
     fn from(request: Request) -> Self {
         match request {
@@ -333,6 +358,17 @@ impl From<Request> for Command {
 }
 
 impl Command {
+    /// Whether it originates from a client, an agent or a member rather than a leader loop.
+    pub fn is_forwardable(&self) -> bool {
+        if let Self::ChangeUpgrade(change) = self {
+            return match **change {
+                ChangeUpgrade::Requested(_) | ChangeUpgrade::Reported(..) => true,
+                ChangeUpgrade::Halt(_) | ChangeUpgrade::AdvanceWithoutRestart(_) => false,
+            };
+        }
+        !matches!(self, leader_commands!())
+    }
+
     /// Executes the command. After a refusal the state may be partly modified, and the caller must
     /// discard it.
     pub(crate) fn apply(&self, state: &mut State, context: &Context) -> Result<Reply, Refusal> {

@@ -13,3 +13,17 @@ pub(super) mod rotate_ca;
 pub(super) mod set_provider;
 pub(super) mod unlock;
 pub(super) mod use_token;
+
+pub use self::acknowledge_ca_rotation::AcknowledgeCaRotation;
+pub use self::change_workload_ca::ChangeWorkloadCa;
+pub use self::create_token::CreateToken;
+pub use self::grant_role::GrantRole;
+pub use self::lock_out::LockOut;
+pub use self::record_audit::RecordAudit;
+pub use self::record_task_access::{RecordTaskAccess, TaskTool};
+pub use self::revoke_role::RevokeRole;
+pub use self::revoke_token::RevokeToken;
+pub use self::rotate_ca::RotateCa;
+pub use self::set_provider::SetProvider;
+pub use self::unlock::Unlock;
+pub use self::use_token::UseToken;

@@ -14,3 +14,12 @@ pub(super) mod register_agent;
 pub(super) mod session;
 pub(super) mod set_loss_limit;
 mod simulated;
+
+pub use self::agent_state::SetAgentState;
+pub use self::batch::{AgentBatch, AgentCommand};
+pub use self::node_health::{RecordNodeHealth, SetNetworkFault};
+pub use self::process_deadlines::{HealTasks, ProcessAgentDeadlines};
+pub use self::record_agent_drift::RecordAgentDrift;
+pub use self::record_proxy::RecordProxy;
+pub use self::record_unknown_tasks::RecordUnknownTasks;
+pub use self::register_agent::RegisterAgent;

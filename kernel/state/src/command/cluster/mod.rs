@@ -15,3 +15,15 @@ pub(super) mod remove_member;
 pub(super) mod set_clock;
 pub(super) mod set_cluster_version;
 pub(super) mod set_virtual_ip_range;
+
+pub use self::admit_member::AdmitMember;
+pub use self::bootstrap::BootstrapCluster;
+pub use self::change_upgrade::ChangeUpgrade;
+pub use self::config::{RecordShipping, SetConfig};
+pub use self::declare_all_lost::DeclareAllLost;
+#[cfg(feature = "next")]
+pub use self::note::Note;
+pub use self::record_member::RecordMember;
+pub use self::remove_member::RemoveMember;
+pub use self::set_clock::SetClock;
+pub use self::set_cluster_version::SetClusterVersion;

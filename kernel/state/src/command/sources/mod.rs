@@ -15,3 +15,7 @@ pub(super) mod set_field;
 pub(super) mod set_namespace;
 pub(super) mod set_override;
 pub(super) mod stage;
+
+pub use self::record_alerts::{AlertTransition, RecordAlerts};
+pub use self::record_notified::RecordNotified;
+pub(crate) use self::set_field::set_at;

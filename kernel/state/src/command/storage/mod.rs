@@ -8,3 +8,10 @@ pub(super) mod forget_blobs;
 pub(super) mod record_blobs;
 pub(super) mod record_volumes;
 pub(super) mod repositories;
+
+pub use self::advance_volumes::AdvanceVolumes;
+pub use self::backups::RecordBackups;
+pub use self::forget_blobs::ForgetBlobs;
+pub use self::record_blobs::RecordBlobs;
+pub use self::record_volumes::RecordVolumes;
+pub use self::repositories::RecordRepository;

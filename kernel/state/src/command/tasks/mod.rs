@@ -9,3 +9,9 @@ pub(super) mod restart_workload;
 pub(super) mod scale;
 pub(super) mod stop_task;
 pub(super) mod undo_rollout;
+
+pub use self::enforce_quota::EnforceQuota;
+pub use self::preempt::Preempt;
+pub use self::record_statuses::RecordStatuses;
+pub use self::record_task_messages::RecordTaskMessages;
+pub use self::scale::{Scale, ScaleChange};
