@@ -45,34 +45,53 @@ fn request(interest: &Interest) -> v1::DiscoveryRequest {
     }
 }
 
+fn open(services: Vec<ScopedName>, known_nodes: Option<u64>) -> Interest {
+    Interest::Open {
+        services,
+        is_ingress: false,
+        acknowledges: true,
+        wants_nodes: true,
+        known_nodes,
+        route_version: None,
+        reports_load: true,
+    }
+}
+
+fn is_about_nodes(change: &Change) -> bool {
+    matches!(
+        change,
+        Change::Network(_) | Change::PutNode(_) | Change::RemoveNode(_) | Change::Policy(_)
+    )
+}
+
 struct Watcher {
     up: mpsc::Sender<v1::DiscoveryRequest>,
     down: Streaming<v1::DiscoveryBatch>,
+    /// The changes that the test is about. It skips the others.
+    is_relevant: fn(&Change) -> bool,
 }
 
 impl Watcher {
+    /// Watches services and their endpoints.
     async fn open(address: &str, services: Vec<ScopedName>) -> Result<Self, Status> {
-        Self::open_as(address, services, false).await
+        let is_relevant = |it: &Change| !is_about_nodes(it) && !matches!(it, Change::Peers(_));
+        Self::open_with(address, &open(services, None), is_relevant).await
     }
 
-    async fn open_as(
+    async fn open_with_peers(address: &str) -> Result<Self, Status> {
+        Self::open_with(address, &open(Vec::new(), None), |it| !is_about_nodes(it)).await
+    }
+
+    async fn open_with_nodes(address: &str, known_nodes: Option<u64>) -> Result<Self, Status> {
+        let is_relevant = |it: &Change| !matches!(it, Change::Peers(_));
+        Self::open_with(address, &open(Vec::new(), known_nodes), is_relevant).await
+    }
+
+    async fn open_with(
         address: &str,
-        services: Vec<ScopedName>,
-        acknowledges: bool,
+        open: &Interest,
+        is_relevant: fn(&Change) -> bool,
     ) -> Result<Self, Status> {
-        let open = Interest::Open {
-            route_version: None,
-            services,
-            is_ingress: false,
-            wants_nodes: false,
-            known_nodes: None,
-            reports_load: true,
-            acknowledges,
-        };
-        Self::open_with(address, &open).await
-    }
-
-    async fn open_with(address: &str, open: &Interest) -> Result<Self, Status> {
         let (up, requests) = mpsc::channel(4);
         up.send(request(open)).await.unwrap();
         let server = tonic::transport::Endpoint::from_shared(format!("http://{address}")).unwrap();
@@ -81,7 +100,11 @@ impl Watcher {
             .watch(ReceiverStream::new(requests))
             .await?
             .into_inner();
-        Ok(Self { up, down })
+        Ok(Self {
+            up,
+            down,
+            is_relevant,
+        })
     }
 
     /// The changes up to the end of the first batch with a match.
@@ -91,7 +114,8 @@ impl Watcher {
             while !all.iter().any(&is_last) {
                 let batch = self.down.message().await.unwrap().unwrap().changes;
                 assert!(batch.len() < PAGE + 4096);
-                all.extend(serde_json::from_slice::<Vec<Change>>(&batch).unwrap());
+                let changes = serde_json::from_slice::<Vec<Change>>(&batch).unwrap();
+                all.extend(changes.into_iter().filter(self.is_relevant));
             }
         };
         assert!(timeout(DEADLINE, read).await.is_ok(), "{:?}", all.last());
@@ -241,15 +265,6 @@ async fn a_reconnecting_proxy_gets_only_the_nodes_that_changed() {
     let folder = tempfile::tempdir().unwrap();
     let kernel = support::start(folder.path()).await;
     let address = support::serve(&kernel).await;
-    let open = |known_nodes| Interest::Open {
-        route_version: None,
-        services: Vec::new(),
-        is_ingress: false,
-        wants_nodes: true,
-        known_nodes,
-        reports_load: true,
-        acknowledges: false,
-    };
     let nodes = |changes: &[Change]| -> Vec<(u64, u64)> {
         let each = changes.iter().filter_map(|it| match it {
             Change::PutNode(node) => Some((node.agent.0, node.digest())),
@@ -259,21 +274,21 @@ async fn a_reconnecting_proxy_gets_only_the_nodes_that_changed() {
     };
     register(&kernel, 1, "10.0.0.1").await;
     register(&kernel, 2, "10.0.0.2").await;
-    let mut staying = Watcher::open_with(&address, &open(None)).await.unwrap();
+    let mut staying = Watcher::open_with_nodes(&address, None).await.unwrap();
     let [(1, first), (2, second)] = nodes(&staying.snapshot().await)[..] else {
         unreachable!("the first snapshot has both nodes");
     };
     register(&kernel, 3, "10.0.0.3").await;
 
-    let known = open(Some(first ^ second));
-    let mut resumed = Watcher::open_with(&address, &known).await.unwrap();
+    let known = Some(first ^ second);
+    let mut resumed = Watcher::open_with_nodes(&address, known).await.unwrap();
     let changes = resumed.snapshot().await;
     assert!(
         matches!(&changes[..], [Change::Reset, Change::Synced { .. }, Change::PutNode(node), Change::Network(_)] if node.agent.0 == 3),
         "{changes:?}"
     );
-    let unknown = open(Some(first));
-    let mut whole = Watcher::open_with(&address, &unknown).await.unwrap();
+    let unknown = Some(first);
+    let mut whole = Watcher::open_with_nodes(&address, unknown).await.unwrap();
     let changes = whole.snapshot().await;
     assert_eq!(nodes(&changes).len(), 3);
     assert!(matches!(changes.last(), Some(Change::Synced { .. })));
@@ -435,9 +450,7 @@ async fn a_removal_waits_for_the_proxies_of_all_members_and_for_one_that_reconne
         done(&first.kernel, Command::RecordProxy(proxy)).await;
     }
     report(&first.kernel, 1, v1::TaskState::Running).await;
-    let mut early = Watcher::open_as(&peers[0].address, Vec::new(), true)
-        .await
-        .unwrap();
+    let mut early = Watcher::open_with_peers(&peers[0].address).await.unwrap();
     let snapshot = early.snapshot().await;
     let other = "192.0.2.2:30000".parse().unwrap();
     assert!(matches!(snapshot.last(), Some(Change::Peers(it)) if it.nodes == [other]));
@@ -454,9 +467,7 @@ async fn a_removal_waits_for_the_proxies_of_all_members_and_for_one_that_reconne
     // It is asked again, because the second proxy is missing.
     early.acknowledge().await;
     assert!(!removal.is_finished());
-    let late = Watcher::open_as(&peers[1].address, Vec::new(), true)
-        .await
-        .unwrap();
+    let late = Watcher::open_with_peers(&peers[1].address).await.unwrap();
     let serve = async |mut watcher: Watcher| loop {
         watcher.acknowledge().await;
     };
@@ -541,7 +552,7 @@ async fn a_segmented_node_is_no_peer() {
         };
         done(&kernel, Command::RecordProxy(proxy)).await;
     }
-    let mut watcher = Watcher::open_as(&support::serve(&kernel).await, Vec::new(), true)
+    let mut watcher = Watcher::open_with_peers(&support::serve(&kernel).await)
         .await
         .unwrap();
     watcher.snapshot().await;

@@ -14,7 +14,6 @@ use kelson_kernel::backup::RecoveryPoint;
 use kelson_kernel::raft::DirectoryLock;
 use kelson_model::agent::AgentState;
 use kelson_model::backup::BackupHeader;
-use kelson_model::feature::Feature;
 use kelson_model::id::Digest;
 use kelson_model::report::API_VERSION;
 use kelson_node_lifecycle::files;
@@ -104,9 +103,6 @@ pub(super) async fn run(arguments: &Recover, format: Format) -> Result<Exit> {
         eprint_line(
             "warning: an earlier recovery superseded this member; prefer one of its members",
         );
-    }
-    if !point.state.has(Feature::LostEnrollments) {
-        eprint_line("warning: after the recovery, no member may run an earlier release");
     }
     if !arguments.yes {
         eprint_line("nothing was changed; if the other members cannot return, add --yes");

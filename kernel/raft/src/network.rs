@@ -299,11 +299,8 @@ impl RaftNetworkV2<TypeConfig> for Connection {
                 client.beat(message).await
             })
             .await?;
-        // Older members do not report their clock.
-        if reply.wall_ms > 0 {
-            let sample = ClockSample::new(WallTime(reply.wall_ms), sent_at);
-            self.link.note_clock(sample);
-        }
+        let sample = ClockSample::new(WallTime(reply.wall_ms), sent_at);
+        self.link.note_clock(sample);
         let result = decode_append_result(reply).map_err(|error| invalid_message(&error))?;
         Ok(match result {
             Ok(_) => AppendEntriesResponse::Success,

@@ -115,7 +115,8 @@ pub(crate) struct WatchFilter {
     /// Sends only what drift detection needs: tasks in slots with a manually stopped task, and
     /// object changes beyond status counts and messages.
     pub(crate) is_brief: bool,
-    /// Sends the fields that sources gained in cluster version 5, which older clients reject.
+    /// Sends the fields that sources gained in cluster version 5, which clients of version 4
+    /// reject.
     pub(crate) is_extended: bool,
 }
 

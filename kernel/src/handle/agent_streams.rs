@@ -103,9 +103,6 @@ async fn route(
     };
     let replies = call.await.map_err(|status| {
         let route = format!("cannot reach {agent} through {}", MemberId(member));
-        if status.code() == tonic::Code::Unimplemented {
-            return StreamError::unsupported(format!("{route}, which runs an older version"));
-        }
         StreamError::unavailable(format!("{route}: {}", status.message()))
     })?;
     // The other member ends the call when either side has closed the stream.

@@ -222,7 +222,7 @@ async fn read_traffic(kernel: &Kernel, analyses: &[Analysis]) -> (Vec<Traffic>, 
                 .iter_mut()
                 .zip(&traffic)
                 .for_each(|(sum, it)| sum.add(it)),
-            // An agent of an earlier release counts neither version.
+            // A simulated agent counts neither version.
             Ok(Err(error)) if error.fault == StreamFault::Unsupported => {}
             Ok(Err(_)) | Err(_) => silent.extend([agent]),
         }

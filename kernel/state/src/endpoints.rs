@@ -171,7 +171,7 @@ pub fn ip_of(agent: &Agent) -> Option<IpAddr> {
     address.trim_matches(['[', ']']).parse().ok()
 }
 
-/// The identity of an agent's host. Agents of older releases report none.
+/// The identity of an agent's host. A record from an older release has none.
 pub fn host_of(agent: &Agent) -> Option<&String> {
     agent.description.attributes.get(HOST_ID)
 }

@@ -157,7 +157,7 @@ async fn counts_of(
     deadline: Instant,
 ) -> Result<Vec<(ObjectKey, RecentErrors)>, StreamError> {
     match timeout_at(deadline, ask(kernel, agent, &NodeQuery::RecentErrors)).await {
-        // An agent of an earlier release counts nothing.
+        // A simulated agent counts nothing.
         Ok(Err(error)) if error.fault == StreamFault::Unsupported => Ok(Vec::new()),
         Ok(answer) => answer,
         Err(elapsed) => Err(StreamError::unavailable(elapsed)),

@@ -23,8 +23,8 @@ use tonic::Status;
 use super::hub::Hub;
 use crate::handle::kernel::Kernel;
 
-/// The time allowed for a change to take effect where an older release cannot acknowledge it.
-pub(super) const UNACKNOWLEDGED_DELAY: Duration = Duration::from_millis(500);
+/// The time allowed for a change to take effect if its task is gone, and the service unknown.
+const UNACKNOWLEDGED_DELAY: Duration = Duration::from_millis(500);
 /// How long members may still answer once the count is complete. Agents that are joining or leaving
 /// have streams, but are not expected.
 const LATE_ANSWERS: Duration = Duration::from_millis(250);
@@ -49,7 +49,7 @@ pub(super) async fn await_removal(kernel: &Kernel, hub: &Hub, id: TaskId) -> Res
         .tasks
         .get(id)
         .map(|it| ScopedName::from_key(it.object()));
-    let (Some(name), 4..) = (name, state.cluster_version) else {
+    let Some(name) = name else {
         sleep(UNACKNOWLEDGED_DELAY).await;
         return Ok(0);
     };

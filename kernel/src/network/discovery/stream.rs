@@ -139,11 +139,8 @@ impl Discovery for DiscoveryService {
         let Interest::Open {
             services,
             is_ingress,
-            acknowledges,
-            route_version,
-            wants_nodes,
             known_nodes,
-            reports_load,
+            ..
         } = interest_of(&first)?
         else {
             return Err(Status::invalid_argument("the first request must be `open`"));
@@ -159,18 +156,15 @@ impl Discovery for DiscoveryService {
         let mut subscription = Subscription::new(
             Arc::clone(&hub).register(index, is_ingress).await?,
             first.host,
-            acknowledges,
-            (wants_nodes && first.agent != 0).then_some(AgentId(first.agent)),
+            (first.agent != 0).then_some(AgentId(first.agent)),
             known_nodes.and_then(|it| hub.nodes_with(it)),
         );
         for name in services {
             subscription.add(name)?;
         }
         let kernel = self.kernel.clone();
-        let reporter = reports_load
-            .then(|| hub.load.reporter(&who, AgentId(first.agent)))
-            .flatten();
-        let node = is_ingress.then(|| IngressNode::new(who, AgentId(first.agent), route_version));
+        let reporter = hub.load.reporter(&who, AgentId(first.agent));
+        let node = is_ingress.then(|| IngressNode::new(who, AgentId(first.agent)));
         let (batches, receiver) = mpsc::channel(1);
         let mut serving = self.serving.clone();
         tokio::spawn(async move {
@@ -206,11 +200,9 @@ async fn serve(
     keep_alive.reset();
     let mut secrets = stream::pending().boxed();
     if let Some(node) = &node {
-        secrets = tls_changes(kernel.clone(), node.clone()).fuse().boxed();
-        if node.is_current {
-            secrets =
-                stream::select(secrets, password_changes(kernel.clone(), node.clone())).boxed();
-        }
+        let certificates = tls_changes(kernel.clone(), node.clone()).fuse();
+        let passwords = password_changes(kernel.clone(), node.clone());
+        secrets = stream::select(certificates, passwords).boxed();
     }
     let mut routes = node.map(RouteView::new);
     let permits = Arc::clone(&subscription.registration.hub.batch_permits);

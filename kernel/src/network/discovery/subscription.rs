@@ -7,14 +7,12 @@ use kelson_model::discovery::{Change, MAX_SUBSCRIPTIONS, Peers, ScopedName};
 use kelson_model::id::AgentId;
 use kelson_model::route::RouteSpec;
 use tokio::sync::oneshot;
-use tokio::time::sleep;
 use tonic::Status;
 
 use super::catalog::{Catalog, Dirty, Entry};
 use super::hub::Registration;
 use super::nodes::Nodes;
 use super::policy::PolicyFeed;
-use super::removal::UNACKNOWLEDGED_DELAY;
 
 /// The longest DNS label.
 const MAX_NAME: usize = 63;
@@ -23,7 +21,7 @@ pub(super) struct Subscription {
     pub(super) registration: Registration,
     /// The identity of the agent's host.
     host: String,
-    /// The agent, if its proxy is of a release that has node records.
+    /// The agent, once it has an ID.
     agent: Option<AgentId>,
     /// The node records that the proxy holds, if they are known.
     nodes: Option<Nodes>,
@@ -32,8 +30,6 @@ pub(super) struct Subscription {
     routes: BTreeMap<ScopedName, Arc<RouteSpec>>,
     /// The names that await [`Change::Subscribed`].
     unconfirmed: Vec<ScopedName>,
-    /// Whether the proxy is of a release that has barriers and peers.
-    acknowledges: bool,
     peers: Option<Peers>,
     last_barrier: u64,
     /// Those who wait for the acknowledgement of each barrier.
@@ -44,7 +40,6 @@ impl Subscription {
     pub(super) fn new(
         registration: Registration,
         host: String,
-        acknowledges: bool,
         agent: Option<AgentId>,
         nodes: Option<Nodes>,
     ) -> Self {
@@ -57,7 +52,6 @@ impl Subscription {
             services: BTreeMap::new(),
             routes: BTreeMap::new(),
             unconfirmed: Vec::new(),
-            acknowledges,
             peers: None,
             last_barrier: 0,
             waiting: Vec::new(),
@@ -126,40 +120,34 @@ impl Subscription {
             });
         }
         changes.append(&mut after_snapshot);
-        if self.acknowledges {
-            let peers = catalog
-                .peers
-                .sample(&self.host, self.registration.is_ingress);
-            if self.peers.replace(peers) != self.peers {
-                changes.extend(self.peers.clone().map(Change::Peers));
-            }
+        let peers = catalog
+            .peers
+            .sample(&self.host, self.registration.is_ingress);
+        if self.peers.replace(peers) != self.peers {
+            changes.extend(self.peers.clone().map(Change::Peers));
         }
         if !dirty.barriers.is_empty() {
-            changes.extend(self.barrier(dirty.barriers));
+            changes.push(self.barrier(dirty.barriers));
         }
         Ok(changes)
     }
 
-    fn barrier(&mut self, waiters: Vec<oneshot::Sender<()>>) -> Option<Change> {
-        if !self.acknowledges {
-            tokio::spawn(async move {
-                sleep(UNACKNOWLEDGED_DELAY).await;
-                waiters.into_iter().for_each(answer);
-            });
-            return None;
-        }
+    fn barrier(&mut self, waiters: Vec<oneshot::Sender<()>>) -> Change {
         self.last_barrier += 1;
         self.waiting.retain(|(_, it)| !it.is_closed());
         self.waiting
             .extend(waiters.into_iter().map(|it| (self.last_barrier, it)));
-        Some(Change::Barrier(self.last_barrier))
+        Change::Barrier(self.last_barrier)
     }
 
     pub(super) fn acknowledge(&mut self, barrier: u64) {
         let done = self
             .waiting
             .extract_if(.., |(number, _)| *number <= barrier);
-        done.for_each(|(_, it)| answer(it));
+        for (_, waiter) in done {
+            // Its deadline may have passed.
+            let _ = waiter.send(());
+        }
     }
 
     fn wants(&self, catalog: &Catalog, name: &ScopedName) -> bool {
@@ -204,9 +192,4 @@ impl Subscription {
         }
         changes
     }
-}
-
-fn answer(waiter: oneshot::Sender<()>) {
-    // Its deadline may have passed.
-    let _ = waiter.send(());
 }

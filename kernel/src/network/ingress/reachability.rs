@@ -3,21 +3,19 @@
 use std::collections::BTreeSet;
 
 use kelson_model::agent::AgentState;
-use kelson_model::capability::Capability;
 use kelson_model::discovery::ScopedName;
 use kelson_model::object::{Health, Namespace};
 use kelson_model::pool::AGENT_POOL;
 use kelson_model::route::{Backend, RouteSpec, TcpRule};
 use kelson_model::route_access::NO_PASSWORDS_PROBLEM;
 use kelson_state::endpoints::{Readiness, ip_of, ports_of};
-use kelson_state::placement::attribute;
 use kelson_state::record::Agent;
 use kelson_state::report::network_condition_of;
 use kelson_state::{State, TaskRef};
 
 use super::condition::Condition;
 
-/// How agents of all releases report that their discovery stream keeps failing.
+/// How agents report that their discovery stream keeps failing.
 const STALE_PROBLEM: &str = "endpoints are stale";
 /// Followed by the IDs of tasks.
 const TLS_PROBLEM: &str = "backend TLS fails for ";
@@ -28,10 +26,6 @@ pub(super) struct Ingresses<'a> {
     ready: Vec<&'a Agent>,
     /// Their proxies may still serve, but get no changes.
     stale: Vec<&'a Agent>,
-    /// A ready one of an earlier release.
-    outdated: Option<&'a Agent>,
-    /// The hosts of restricted Routes, which that one does not serve.
-    closed_hosts: BTreeSet<String>,
 }
 
 impl<'a> Ingresses<'a> {
@@ -43,20 +37,10 @@ impl<'a> Ingresses<'a> {
             let mut problems = agent.proxy.iter().flat_map(|it| &it.problems);
             agent.state == AgentState::Ready && !problems.any(|it| it.starts_with(STALE_PROBLEM))
         });
-        let outdated = ready.iter().copied().find(|it| {
-            !Capability::is_advertised(attribute(it, Capability::TEMPLATE_V4.attribute))
-        });
-        let routes = outdated.into_iter().flat_map(|_| state.routes());
-        let closed_hosts = routes
-            .filter(|it| it.1.is_restricted())
-            .flat_map(|it| it.1.hosts)
-            .collect();
         Self {
             state,
             ready,
             stale,
-            outdated,
-            closed_hosts,
         }
     }
 
@@ -103,7 +87,7 @@ impl<'a> Ingresses<'a> {
         if spec.accesses().any(|it| it.1.basic_auth.is_some()) {
             expected.push(("NoPasswordFile", NO_PASSWORDS_PROBLEM.to_owned()));
         }
-        let reported = self.ready.iter().find_map(|agent| {
+        self.ready.iter().find_map(|agent| {
             agent.proxy.as_ref()?.problems.iter().find_map(|problem| {
                 let (reason, _) = expected.iter().find(|it| problem.starts_with(&it.1))?;
                 Some(Condition(
@@ -112,27 +96,7 @@ impl<'a> Ingresses<'a> {
                     format!("on {}, {problem}", name_of(agent)),
                 ))
             })
-        });
-        reported.or_else(|| self.check_release(spec))
-    }
-
-    /// Reports what `route_view.rs` withholds from an older ingress.
-    fn check_release(&self, spec: &RouteSpec) -> Option<Condition> {
-        let outdated = name_of(self.outdated?);
-        let unsupported = match spec.extended_field() {
-            Some(field) => format!("`{field}`"),
-            None => {
-                let host = spec
-                    .hosts
-                    .iter()
-                    .find(|it| self.closed_hosts.contains(*it))?;
-                format!("the restrictions of another Route of {host:?}")
-            }
-        };
-        let message = format!(
-            "the ingress of {outdated} does not support {unsupported} and rejects its requests; upgrade that agent"
-        );
-        Some(Condition(Health::Healthy, "IngressOutdated", message))
+        })
     }
 
     /// What applies to every Route. No commit can fix it, so it never fails a revision.

@@ -212,7 +212,7 @@ impl Feed {
             updates.push(retained);
         }
         // After the certificates, so that a redirected client finds them.
-        if self.node.is_current && due.iter().all(|(retry, ..)| retry.is_some()) {
+        if due.iter().all(|(retry, ..)| retry.is_some()) {
             let secured = secured_hosts(&state, &issued, matches!(self.node.who, Requester::Local));
             if self.secured.replace(secured.clone()).as_ref() != Some(&secured) {
                 updates.push(TlsUpdate::Secured(secured));

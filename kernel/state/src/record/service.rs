@@ -55,7 +55,7 @@ pub struct SubsetRecord {
     pub election: Option<Box<Election>>,
 }
 
-/// Members of older releases reject the field even if it is null.
+/// A null is invalid, as it was in the logs from before role checks.
 fn not_null<'de, D: serde::Deserializer<'de>>(from: D) -> Result<Option<Box<Election>>, D::Error> {
     Deserialize::deserialize(from).map(Some)
 }
