@@ -115,10 +115,12 @@ impl Repository {
     /// Checks that a repository that has had a backup still has one, or the trace of one. A copy of
     /// only the folders that restic knows has the right ID, and neither.
     pub(crate) async fn check_is_not_emptied(&self) -> Result<(), Error> {
-        if !(self.access.is_used && self.access.separates_volumes && self.has_volumes())
-            || !self.volume_names().await?.is_empty()
-            || !self.store.names("snapshots").await?.is_empty()
-        {
+        let is_emptied = self.access.is_used
+            && self.access.separates_volumes
+            && self.has_volumes()
+            && self.volume_names().await?.is_empty()
+            && self.store.names("snapshots").await?.is_empty();
+        if !is_emptied {
             return Ok(());
         }
         Err(self.store.unexpected(&format!(
