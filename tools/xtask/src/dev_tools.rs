@@ -25,21 +25,41 @@ const VERSIONS: &[(&str, &str)] = &[
 
 /// Installs a tool if it is missing, and returns a `PATH` on which it is found.
 pub(crate) fn find(root: &Path, tool: &str) -> Result<OsString> {
-    let inherited = std::env::var_os("PATH").unwrap_or_default();
-    if shell::has(tool) {
-        return Ok(inherited);
+    if let Some(path) = find_installed(root, tool)? {
+        return Ok(path);
     }
-    let known = VERSIONS.iter().find(|(name, _)| *name == tool);
-    let (_, version) = known.with_context(|| format!("{tool} is not installed"))?;
-    let programs = install(root, tool, version)?;
-    // First, because what `PATH` has under this name does not start.
+    path_with(install(root, tool, version_of(tool)?)?)
+}
+
+/// Returns a `PATH` on which a tool is found, unless it would have to be installed.
+pub(crate) fn find_installed(root: &Path, tool: &str) -> Result<Option<OsString>> {
+    if shell::has(tool) {
+        return Ok(std::env::var_os("PATH"));
+    }
+    let programs = prefix_of(root, tool, version_of(tool)?).join("bin");
+    let is_installed = programs.join(tool).is_file();
+    is_installed.then(|| path_with(programs)).transpose()
+}
+
+fn version_of(tool: &str) -> Result<&'static str> {
+    let known = VERSIONS.iter().find(|it| it.0 == tool).map(|it| it.1);
+    known.with_context(|| format!("{tool} is not installed"))
+}
+
+fn prefix_of(root: &Path, tool: &str, version: &str) -> PathBuf {
+    root.join(format!("target/test-packages/{tool}-{version}"))
+}
+
+/// Puts a folder first, because what `PATH` has under the tool's name does not start.
+fn path_with(programs: PathBuf) -> Result<OsString> {
+    let inherited = std::env::var_os("PATH").unwrap_or_default();
     let folders = std::iter::once(programs).chain(std::env::split_paths(&inherited));
     Ok(std::env::join_paths(folders)?)
 }
 
 /// Installs a version of a tool from conda-forge, and returns its folder.
 fn install(root: &Path, tool: &str, version: &str) -> Result<PathBuf> {
-    let prefix = root.join(format!("target/test-packages/{tool}-{version}"));
+    let prefix = prefix_of(root, tool, version);
     let programs = prefix.join("bin");
     if !programs.join(tool).is_file() {
         let installer = ["micromamba", "mamba", "conda"]

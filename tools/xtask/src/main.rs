@@ -12,6 +12,7 @@ mod dist;
 mod layers;
 mod lint;
 mod packages;
+mod quick_tests;
 mod release_check;
 mod setup;
 mod shell;
@@ -28,8 +29,10 @@ use anyhow::{Context, Result};
 const HELP: &str = "\
 Usage: cargo xtask TASK
 
-  test [FILTER…]        set up what is missing, then run the tests of the whole workspace
-       [--full]         also run every slow suite
+  test                  run the unit, property and simulation tests, and thirty end-to-end tests
+       [--integration]  download servers and tools, then run the other tests but the slow suites
+       [FILTER…]        run the tests of both kinds whose names contain one of these
+       [--full]         run all tests, with every slow suite
        [--suite NAME]…  run these slow suites alone; CONTRIBUTING.md lists them
   lint                  check non-Rust files, workflows, licences of dependencies and the manual
   demo [--check]        play the acts on a cluster of its own; then stay up, or with --check end
@@ -38,7 +41,8 @@ Usage: cargo xtask TASK
   chaos [--seed N] [--seconds S] [--members M] [--agents A] [--wan]
                         let everything go wrong at random, among commits and clients; then all must be
                         as git says, and nothing lost or done twice
-  packages              fetch the unmodified servers that some tests start (test does this too)
+  prepare               build all tests, and meanwhile download their servers and tools
+  packages              download only the servers
   dist [--binary FILE]  build the SDK packages, a tarball and a Debian package in target/dist,
                         from a release build or from this binary
        [--no-sdks]      leave out the SDK packages
@@ -73,6 +77,7 @@ fn run(args: &[String]) -> Result<ExitCode> {
         ["test", filters @ ..] => test::run(&root, filters)?,
         ["demo", rest @ ..] => demo::run(&root, rest)?,
         ["chaos", rest @ ..] => chaos::run(&root, rest)?,
+        ["prepare"] => drop(test::prepare(&root)?),
         ["packages"] => packages::ensure_all(&root)?,
         ["dist", rest @ ..] => dist::run(&root, rest)?,
         ["release-check", rest @ ..] => release_check::run(&root, rest)?,
