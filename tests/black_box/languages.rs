@@ -368,7 +368,7 @@ fn the_example_in_c_is_certified() {
 #[test]
 fn the_probe_in_rust_calls_all_of_the_treaty() {
     let desk = Desk::of("rust").unwrap();
-    let component = crate::frameworks::component("kelson-component-probe");
+    let component = crate::frameworks::component("kelson-test-probe");
     std::fs::write(desk.folder.join("probe.wasm"), component).unwrap();
     desk.play_the_suite("probe.wasm");
 }

@@ -40,27 +40,14 @@ pub enum BuildError {
     },
 }
 
-/// Builds `package` of the workspace at `workspace` into a component and returns its path.
+/// Builds packages of the workspace at `workspace` into components, and returns their paths.
 ///
-/// `guests` is the nested target directory, conventionally `<target>/guests`. The component is
+/// `guests` is the nested target directory, conventionally `<target>/guests`. A component is
 /// written to `<guests>/components/<package>.wasm`. If nothing has changed, this costs one no-op
 /// cargo run. Concurrent builds are serialized by cargo's lock.
 ///
 /// # Errors
-/// The target is missing, or the package does not compile or is not a scheduler.
-pub fn build_component(
-    workspace: &Path,
-    guests: &Path,
-    package: &str,
-) -> Result<PathBuf, BuildError> {
-    compile(workspace, guests, &[package])?;
-    wrap(guests, package)
-}
-
-/// Builds several packages in parallel, as [`build_component`] builds one.
-///
-/// # Errors
-/// As [`build_component`].
+/// The target is missing, or a package does not compile or is not a scheduler.
 pub fn build_components(
     workspace: &Path,
     guests: &Path,
@@ -82,6 +69,7 @@ fn compile(workspace: &Path, guests: &Path, packages: &[&str]) -> Result<(), Bui
             "--target",
             TARGET,
         ])
+        .args(["--lib", "--examples"])
         // Without the SDK, libraries would have other features, and be built once more.
         .args(["--package", "kelson-sdk"])
         .args(packages.iter().flat_map(|it| ["--package", it]))
@@ -108,12 +96,16 @@ fn compile(workspace: &Path, guests: &Path, packages: &[&str]) -> Result<(), Bui
     Ok(())
 }
 
-/// Turns the compiled module of a package into a component.
+/// Turns the compiled module of a package, or of an example, into a component.
 fn wrap(guests: &Path, package: &str) -> Result<PathBuf, BuildError> {
-    let module = guests
-        .join(TARGET)
-        .join("guest")
-        .join(format!("{}.wasm", package.replace('-', "_")));
+    let file = format!("{}.wasm", package.replace('-', "_"));
+    let output = guests.join(TARGET).join("guest");
+    let example = output.join("examples").join(&file);
+    let module = if example.exists() {
+        example
+    } else {
+        output.join(file)
+    };
     let module = std::fs::read(&module).map_err(|source| BuildError::Io {
         what: format!("cannot read {}", module.display()),
         source,
@@ -125,11 +117,11 @@ fn wrap(guests: &Path, package: &str) -> Result<PathBuf, BuildError> {
     write(&guests.join("components"), package, &component)
 }
 
-/// The component of a package of this workspace, built as by [`build_component`]. Under nextest,
-/// where each test is a process, only the first test of a run invokes cargo.
+/// The component of a package of this workspace, or of an example in `tests/components`. Under
+/// nextest, where each test is a process, only the first test of a run invokes cargo.
 ///
 /// # Errors
-/// As [`build_component`].
+/// As [`build_components`].
 pub fn test_component(package: &str) -> Result<Vec<u8>, BuildError> {
     let here = Path::new(env!("CARGO_MANIFEST_DIR"));
     let workspace = here.ancestors().nth(3).unwrap_or(here);
@@ -144,11 +136,9 @@ pub fn test_component(package: &str) -> Result<Vec<u8>, BuildError> {
     );
     if run.is_none() || run != std::fs::read_to_string(&last).ok() {
         // The first test builds the guests of all tests, in parallel.
-        compile(
-            workspace,
-            &guests,
-            &[package, "kelson-test-*", "kelson-component-*"],
-        )?;
+        let other = (!package.starts_with("kelson-test-")).then_some(package);
+        let packages = Vec::from_iter(other.into_iter().chain(["kelson-test-*"]));
+        compile(workspace, &guests, &packages)?;
         wrap(&guests, package)?;
         // If this write fails, the next test just runs cargo again.
         let _is_recorded = run.map(|run| std::fs::write(last, run));

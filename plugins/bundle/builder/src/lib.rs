@@ -8,4 +8,4 @@
 mod cargo;
 mod component;
 
-pub use component::{BuildError, build_component, build_components, test_component};
+pub use component::{BuildError, build_components, test_component};

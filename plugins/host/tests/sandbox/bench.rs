@@ -26,7 +26,7 @@ pub(crate) fn component(package: &str) -> Vec<u8> {
 pub(crate) fn probe() -> &'static (Digest, Vec<u8>) {
     static PROBE: OnceLock<(Digest, Vec<u8>)> = OnceLock::new();
     PROBE.get_or_init(|| {
-        let content = component("kelson-component-probe");
+        let content = component("kelson-test-probe");
         (Digest::of(&content), content)
     })
 }

@@ -6,7 +6,6 @@
 
 use std::collections::BTreeMap;
 use std::hint::black_box;
-use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -23,7 +22,6 @@ use kelson_scheduler_api::{
     Demand, Endpoint, Offer, Op, Operation, SchedulerHost, SeatId, SeatRows, SeatView, TurnError,
     TurnRequest, WorkloadRow,
 };
-use kelson_testkit::programs;
 use serde_json::json;
 
 const OFFERS: [u32; 4] = [1, 100, 1_000, 5_000];
@@ -100,7 +98,7 @@ pub(super) fn main() -> Result<()> {
     config.restore_cpu_limit = Duration::from_secs(600);
     let turn_fuel = config.turn_fuel;
     let host = WasmHost::new(config)?;
-    let content = std::fs::read(build()?)?;
+    let content = kelson_sim_components::guest("kelson-test-probe")?;
     let component = Digest::of(&content);
     let (loaded, compiling, _) = timed(|| host.load(&component, &content, &Limits::default()));
     loaded?;
@@ -191,18 +189,6 @@ pub(super) fn main() -> Result<()> {
     report.breakdown = breakdown;
     report.reference = reference;
     report.publish(&plot)
-}
-
-/// The scheduler that does as its configuration says.
-fn build() -> Result<PathBuf> {
-    let workspace = programs::workspace()?;
-    let target = std::env::var_os("CARGO_TARGET_DIR")
-        .map_or_else(|| workspace.join("target"), |given| workspace.join(given));
-    Ok(kelson_plugins_builder::build_component(
-        &workspace,
-        &target.join("guests"),
-        "kelson-component-probe",
-    )?)
 }
 
 /// What each of `count` offers adds to a call that takes `empty` without any, in nanoseconds.

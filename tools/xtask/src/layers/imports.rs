@@ -181,11 +181,11 @@ mod tests {
     fn a_scheduler_that_imports_the_model_is_a_violation() {
         let found = problems(&[
             ("kelson-model", &[]),
-            ("kelson-component-loop", &["kelson-model"]),
+            ("kelson-test-loop", &["kelson-model"]),
         ]);
         assert_eq!(
             found,
-            ["kelson-component-loop: imports kelson-model, and may import kelson-sdk only"]
+            ["kelson-test-loop: imports kelson-model, and may import kelson-sdk only"]
         );
     }
 

@@ -281,11 +281,7 @@ pub(crate) const CRATES: &[CrateRule] = &[
 ];
 
 /// Packages whose name starts so are schedulers for tests or examples: they live on the SDK alone.
-pub(crate) const SCHEDULER_PREFIXES: &[&str] = &[
-    "kelson-test-",
-    "kelson-component-",
-    "kelson-example-scheduler-",
-];
+pub(crate) const SCHEDULER_PREFIXES: &[&str] = &["kelson-test-", "kelson-example-scheduler-"];
 /// What a scheduler may import of ours.
 pub(crate) const SCHEDULER: CrateRule = rule("(a scheduler)", &["kelson-sdk"]);
 
@@ -467,7 +463,7 @@ pub(crate) const CONFINED: &[Confined] = &[
         dependency: "wit-bindgen",
         path: "wit_bindgen",
         // The cheat imports what the scheduler API does not provide.
-        packages: &["kelson-sdk", "kelson-test-cheat"],
+        packages: &["kelson-sdk", "kelson-test-components"],
         folders: &["sdk/rust/", "tests/components/"],
     },
 ];

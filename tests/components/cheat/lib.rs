@@ -4,7 +4,7 @@
 
 mod stolen {
     #![allow(warnings, unsafe_code, clippy::restriction, reason = "generated")]
-    include!("../generated/cheat.rs");
+    include!("generated/cheat.rs");
 }
 
 use kelson_sdk::serde_json::json;
