@@ -4,8 +4,8 @@ use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 
 use kelson_sdk::serde_json::Value;
 use kelson_sdk::{
-    Backoff, Field, Framework, Imports, KillReason, Message, Problem, RefusedWish, Slots, Span,
-    Spec, Task, TaskState, Treaty, Turn, Work,
+    Backoff, Field, Framework, Imports, KillReason, Message, Problem, RefusedWish, SchedulerApi,
+    Slots, Span, Spec, Task, TaskState, Turn, Work,
 };
 use schemars::JsonSchema;
 use serde::Deserialize;

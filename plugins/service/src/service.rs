@@ -6,8 +6,8 @@ use std::rc::Rc;
 
 use kelson_sdk::serde_json::Value;
 use kelson_sdk::{
-    BySlot, Call, Check, Cluster, Description, Health, Problem, Scheduler, Status, Successors,
-    Task, Tending, Turn, Unmet, Work, Workload,
+    BySlot, Call, Check, Cluster, Controller, Description, Health, Problem, Scheduler, Status,
+    Successors, Task, Turn, Unmet, Work, Workload,
 };
 
 use crate::desired_slots::{DesiredSlots, Selection};
@@ -32,7 +32,7 @@ const WAITED: &str = "waited";
 /// limit on instances keeps that within a turn's fuel.
 #[derive(Debug, Default)]
 pub struct Service {
-    tending: Tending<ServiceCache>,
+    controller: Controller<ServiceCache>,
 }
 
 /// The in-memory cache for one Service.
@@ -77,14 +77,14 @@ impl Scheduler for Service {
 
     fn turn(&mut self, cluster: &Cluster, turn: &mut Turn<'_>) -> Result<(), String> {
         groups::answer_port_requests(cluster, turn);
-        self.tending.for_changed_rows(cluster, |row, cache| {
+        self.controller.for_changed_rows(cluster, |row, cache| {
             // A quarantine can put the autoscaling policy of the good generation back in force.
             let is_rollback = TargetVersion::for_workload(row).is_rollback;
             (cache.specs).retain(|(generation, it)| {
                 *generation == row.generation && it.autoscale.is_none() && !is_rollback
             });
         });
-        self.tending.turn(cluster, turn, |cache, work| {
+        self.controller.turn(cluster, turn, |cache, work| {
             if let Err(error) = cache.reconcile(work) {
                 let want = TargetVersion::for_workload(&work.row);
                 work.say(unreadable(work.row.generation, want, &error).into());
@@ -100,7 +100,8 @@ impl Scheduler for Service {
         call: &Call,
     ) -> Option<Result<Value, String>> {
         let answer = |row: &Workload, turn: &mut Turn<'_>| answer(cluster, row, turn, call);
-        self.tending.call(&["Service"], cluster, turn, call, answer)
+        self.controller
+            .call(&["Service"], cluster, turn, call, answer)
     }
 }
 

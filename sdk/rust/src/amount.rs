@@ -17,7 +17,7 @@ pub enum Amount {
 }
 
 impl Amount {
-    /// Reads what stands in a normalised specification.
+    /// Reads the value of a normalized specification.
     pub fn read(value: &Value) -> Option<Self> {
         if let Some(count) = value.as_u64() {
             return u32::try_from(count).ok().map(Self::Count);
@@ -26,12 +26,12 @@ impl Amount {
         (percent <= 100).then_some(Self::Percent(percent))
     }
 
-    /// The amount of `instances`, a part of one counted as none.
+    /// The share of `instances`, rounded down.
     pub fn floor_of(self, instances: u32) -> u32 {
         self.of(instances, 0)
     }
 
-    /// The amount of `instances`, a part of one counted as a whole.
+    /// The share of `instances`, rounded up.
     pub fn ceil_of(self, instances: u32) -> u32 {
         self.of(instances, 99)
     }

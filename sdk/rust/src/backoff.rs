@@ -1,4 +1,4 @@
-//! How long a slot waits before it is tried again.
+//! The delay before a slot is retried.
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -31,13 +31,12 @@ impl Default for Backoff {
 }
 
 impl Backoff {
-    /// How many failures in a row make a loop.
+    /// The number of consecutive failures that make a crash loop.
     pub const LOOP: u32 = 3;
-    /// After a healthy life of at least this long, in ms, a failure is the first of a new row,
-    /// however many there were before.
+    /// A failure after this many ms of health resets the count of consecutive failures.
     pub const STEADY: u64 = 60_000;
 
-    /// The pause after the `attempts`-th failure in a row, in ms.
+    /// The delay in ms after `attempts` consecutive failures.
     pub fn pause(&self, attempts: u32) -> u64 {
         let (mut pause, max) = (self.initial.0, self.max.0);
         let thousandths = (self.factor * 1000.0).round() as u64;
@@ -54,18 +53,18 @@ impl Backoff {
         pause.min(max)
     }
 
-    /// What is wrong with it, where it stands at this field.
+    /// Validates it, given its field in the specification.
     pub fn problem(&self, at: &Field) -> Option<Problem> {
         let message = "must not be shorter than initial";
         (self.max < self.initial).then(|| Problem::new(at.then("max"), message))
     }
 
-    /// From when on the slot of an ended task may be tried again, in cluster time.
+    /// The cluster time from which the slot of a terminated task may be retried.
     ///
-    /// At once where a person asked it to end or its agent died under it, after a long healthy
-    /// life, and where the first try of the slot was healthy for `min_healthy`: no loop can come of
-    /// these. Everything else pauses, a death by a signal from nowhere included: a program that
-    /// faults looks the same.
+    /// There is no delay if a user stopped the task, its agent was lost, it was healthy for long,
+    /// or it was the slot's first attempt and healthy for `min_healthy`. None of these can cause a
+    /// loop. Any other termination is delayed, including an unexplained signal, which looks like a
+    /// crash.
     pub fn retry_at(&self, ended: &Task, min_healthy: u64) -> u64 {
         let pause = match is_forgiven(ended, min_healthy) {
             true => 0,
@@ -75,7 +74,7 @@ impl Backoff {
     }
 }
 
-/// Whether the end of a task is no part of a loop, as [`Backoff::retry_at`] tells it.
+/// Whether [`Backoff::retry_at`] retries the task without a delay.
 pub(crate) fn is_forgiven(ended: &Task, min_healthy: u64) -> bool {
     let healthy_for = ended
         .healthy_since

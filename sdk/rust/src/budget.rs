@@ -1,10 +1,10 @@
-//! What a turn may still say: the kernel's limits, and what the buffered wishes count.
+//! The kernel's limits for a turn, and how much of them the buffered operations use.
 
 use std::cell::OnceCell;
 
-use crate::treaty::Treaty;
+use crate::scheduler_api::SchedulerApi;
 
-/// What one row counts in bytes, beside its texts; the order is the treaty's.
+/// The types of rows that have a size, in the order of the scheduler API.
 #[derive(Debug, Clone, Copy)]
 pub(crate) enum Row {
     Launch,
@@ -18,9 +18,9 @@ pub(crate) enum Row {
     Write,
 }
 
-/// The account of one turn. The kernel is asked once, at the first wish.
+/// The remaining budget of one turn. The limits are read once, at the first operation.
 pub(crate) struct Budget<'a> {
-    treaty: &'a dyn Treaty,
+    api: &'a dyn SchedulerApi,
     limits: OnceCell<Limits>,
     bytes: u64,
     operations: u32,
@@ -33,9 +33,9 @@ struct Limits {
 }
 
 impl<'a> Budget<'a> {
-    pub(crate) fn new(treaty: &'a dyn Treaty) -> Self {
+    pub(crate) fn new(api: &'a dyn SchedulerApi) -> Self {
         Self {
-            treaty,
+            api,
             limits: OnceCell::new(),
             bytes: 0,
             operations: 0,
@@ -45,14 +45,14 @@ impl<'a> Budget<'a> {
     #[inline]
     fn limits(&self) -> &Limits {
         self.limits.get_or_init(|| Limits {
-            bytes: self.treaty.bytes_left(),
-            operations: self.treaty.operations_left(),
-            prices: self.treaty.prices(),
+            bytes: self.api.bytes_left(),
+            operations: self.api.operations_left(),
+            prices: self.api.prices(),
         })
     }
 
-    /// What a row counts with texts of this many bytes; a kind that the kernel does not know counts
-    /// as much as the dearest.
+    /// The size of a row with this many bytes of strings. A type that the kernel does not know
+    /// counts as the largest.
     #[inline]
     pub(crate) fn price(&self, row: Row, texts: usize) -> u64 {
         let prices = &self.limits().prices;

@@ -1,5 +1,4 @@
-//! The seat's rows, kept up to date from turn to turn. A cache: it is rebuilt by `restore` whenever
-//! the instance was dropped.
+//! The seat's rows, updated in each turn. It is a cache, which `restore` rebuilds.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
@@ -14,19 +13,19 @@ pub struct Cluster {
     workloads: Map<u64, Workload>,
     /// By workload, slot and id, so that the tasks of a workload and of a slot are ranges.
     tasks: Table<Task>,
-    /// Where each task stands in `tasks`: the row of one that is gone may carry no more than its
-    /// id.
+    /// The position of each task in `tasks`, since the row of a forgotten task may have only its
+    /// ID.
     places: Table<Place>,
     agents: Table<Agent>,
-    /// Kind and name of each workload, and the other way round of those that were not removed.
+    /// The kind and name of each workload, and the reverse index of those that are not removed.
     names: Map<u64, (u32, String)>,
     ids: BTreeMap<(u32, String), u64>,
-    /// The few agents that are not ready, which are asked for at each task.
+    /// The few agents that are not ready. They are looked up for each task.
     unready: BTreeMap<u32, AgentState>,
     changes: Changes,
 }
 
-/// What differs from the turn before; everything after a restore.
+/// The changes since the previous turn; everything after a restore.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Changes {
     /// Workloads whose own row or one of whose tasks changed.
@@ -37,7 +36,8 @@ pub struct Changes {
     pub(crate) rows: Vec<u64>,
     /// Workload and slot of the tasks that changed.
     pub(crate) slots: Vec<(u64, u32)>,
-    /// Agents that are in another state than before; one that was not seen before was ready.
+    /// Agents whose state has changed. An agent that was not seen before counts as having been
+    /// ready.
     pub agents: BTreeSet<u32>,
 }
 
@@ -126,20 +126,20 @@ impl Cluster {
         self.agents.get(id)
     }
 
-    /// Whether the agent can be reached; an agent that was never seen is taken to be.
+    /// Whether the agent is reachable. An unknown agent counts as reachable.
     #[inline]
     pub fn is_reachable(&self, agent: u32) -> bool {
         let state = self.unready.get(&agent);
         state.is_none_or(|state| state.is_reachable())
     }
 
-    /// Whether the tasks of an agent are to move off.
+    /// Whether the agent is being drained.
     #[inline]
     pub fn is_draining(&self, agent: u32) -> bool {
         self.unready.get(&agent) == Some(&AgentState::Draining)
     }
 
-    /// The name of a workload; empty where it is not known.
+    /// The name of a workload; empty if it is unknown.
     pub fn name(&self, workload: u64) -> &str {
         self.names.get(workload).map_or("", |(_, name)| name)
     }
@@ -149,12 +149,12 @@ impl Cluster {
         self.workload(*self.ids.get(&(kind, name.to_owned()))?)
     }
 
-    /// What differs from the turn before.
+    /// The changes since the previous turn.
     pub fn changes(&self) -> &Changes {
         &self.changes
     }
 
-    /// Takes a workload's row as it is now.
+    /// Inserts or updates a workload.
     pub(crate) fn put_workload(&mut self, row: Workload, name: impl FnOnce() -> String) {
         let name = self.names.get(row.id).cloned().unwrap_or_else(|| {
             let name = (row.kind, name());
@@ -172,7 +172,7 @@ impl Cluster {
         self.workloads.insert(row.id, row);
     }
 
-    /// Takes a task's row as it is now, or drops it where the kernel has forgotten it.
+    /// Inserts or updates a task, or removes it if the kernel has forgotten it.
     #[inline]
     pub(crate) fn put_task(&mut self, row: Task, is_gone: bool) {
         let mut place = row.key();
@@ -192,7 +192,7 @@ impl Cluster {
         self.changes.slots.push((workload, slot));
     }
 
-    /// Takes an agent's row as it is now.
+    /// Inserts or updates an agent.
     #[inline]
     pub(crate) fn put_agent(&mut self, row: Agent) {
         let (id, state) = (row.id, row.state);
@@ -206,7 +206,7 @@ impl Cluster {
         }
     }
 
-    /// Ends a turn: removed workloads without tasks leave, and nothing has changed any more.
+    /// Ends a turn: drops removed workloads that have no tasks, and clears the changes.
     pub(crate) fn settle(&mut self) {
         for id in std::mem::take(&mut self.changes.workloads) {
             let is_over = self.workloads.get(id).is_some_and(|row| row.is_gone)

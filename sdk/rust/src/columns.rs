@@ -1,4 +1,4 @@
-//! From columns to rows: the one place where a page of numbers becomes values.
+//! Converts pages of columns into rows.
 
 use std::collections::BTreeMap;
 
@@ -22,7 +22,7 @@ pub(crate) const AGENT_LOST: u32 = 32;
 pub(crate) const PORT_TAKEN: u32 = 64;
 pub(crate) const MACHINE_UNFIT: u32 = 128;
 
-/// Reads one cell, or says which column is too short.
+/// Reads one cell, or reports the column that is too short.
 #[inline]
 fn cell<T: Copy>(column: &[T], row: usize, name: &str) -> Result<T, String> {
     match column.get(row) {
@@ -36,7 +36,7 @@ fn missing(name: &str, row: usize) -> String {
     format!("column {name} has no row {row}")
 }
 
-/// Reads a number as a place in a list of meanings; absent: it came after this SDK.
+/// Maps a number to a variant; `None` if it is newer than this SDK.
 #[inline]
 fn meaning<T: Copy>(all: &[T], number: u32) -> Option<T> {
     let place = usize::try_from(number).ok()?;
@@ -67,7 +67,7 @@ pub(crate) fn workload(page: &WorkloadColumns, row: usize) -> Result<Workload, S
     })
 }
 
-/// Reads a task, with when those of its page have to go, and whether the kernel has forgotten it.
+/// Reads a task with its deadline, and whether the kernel has forgotten it.
 #[inline]
 pub(crate) fn task(
     page: &TaskColumns,
@@ -104,7 +104,7 @@ pub(crate) fn task(
     Ok((task, flags & TASK_GONE != 0))
 }
 
-/// Reads an agent, with what it has of each of these resources.
+/// Reads an agent, with its supply of these resources.
 #[inline]
 pub(crate) fn agent(
     page: &AgentColumns,
@@ -134,7 +134,7 @@ pub(crate) fn agent(
     })
 }
 
-/// Reads an offer, with what those of its page are for.
+/// Reads an offer, with the demand that it answers.
 #[inline]
 pub(crate) fn offer(
     page: &OfferColumns,
@@ -165,7 +165,7 @@ pub(crate) fn endpoints(rows: EndpointColumns) -> impl Iterator<Item = Endpoint>
     places.zip(ports).map(endpoint)
 }
 
-/// Reads a refusal, with what those of its page are about.
+/// Reads a refusal, with its details.
 pub(crate) fn refusal(
     page: &RefusalColumns,
     details: &RefusalDetailColumns,
@@ -187,7 +187,7 @@ pub(crate) fn refusal(
     })
 }
 
-/// Reads what waits for an answer, and its arguments as JSON text.
+/// Reads the pending calls, whose arguments are JSON strings.
 pub(crate) fn calls(
     rows: CallColumns,
     arguments: impl Fn(u64) -> Option<String>,
@@ -206,7 +206,7 @@ pub(crate) fn calls(
     places.zip(asked).map(call)
 }
 
-/// Reads what tasks have said.
+/// Reads the messages from tasks.
 pub(crate) fn messages(rows: MessageColumns) -> impl Iterator<Item = Message> {
     let names = rows.task.into_iter().zip(rows.message);
     let message = |((task, number), body): ((u64, u64), String)| Message {

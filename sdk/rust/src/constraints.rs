@@ -2,11 +2,11 @@
 
 use serde_json::{Value, json};
 
-/// An attribute of agents, which all have `machine`: `Attribute("gpu").is("a100")`.
+/// An attribute of agents: `Attribute("gpu").is("a100")`. Every agent has `machine`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Attribute(pub &'static str);
 
-/// One thing that must hold where a task goes; an [`Attribute`] makes it.
+/// A placement constraint, made from an [`Attribute`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Rule(Attribute, &'static str, Operand);
 
@@ -23,22 +23,22 @@ impl Attribute {
         Rule(self, "is", Operand::Text(value))
     }
 
-    /// Its value is like this: `*` stands for any characters, `|` between alternatives.
+    /// Its value matches the pattern, in which `*` is a wildcard and `|` separates alternatives.
     pub const fn like(self, pattern: &'static str) -> Rule {
         Rule(self, "like", Operand::Text(pattern))
     }
 
-    /// Its value is not like this, or the agent does not have it.
+    /// Its value does not match the pattern, or the agent lacks it.
     pub const fn unlike(self, pattern: &'static str) -> Rule {
         Rule(self, "unlike", Operand::Text(pattern))
     }
 
-    /// Each value has one task at the most.
+    /// Each value has at most one task.
     pub const fn unique(self) -> Rule {
         Rule(self, "unique", Operand::Flag)
     }
 
-    /// Each value has so many tasks at the most.
+    /// Each value has at most this many tasks.
     pub const fn max_per(self, tasks: u32) -> Rule {
         Rule(self, "maxPer", Operand::Tasks(tasks))
     }
@@ -48,14 +48,14 @@ impl Attribute {
         Rule(self, "cluster", Operand::Flag)
     }
 
-    /// Values differ by so many tasks at the most.
+    /// The numbers of tasks per value differ by at most this much.
     pub const fn group_by(self, tasks: u32) -> Rule {
         Rule(self, "groupBy", Operand::Tasks(tasks))
     }
 }
 
 impl Rule {
-    /// As a manifest writes it.
+    /// The constraint in the syntax of manifests.
     pub(crate) fn written(&self) -> Value {
         let Self(Attribute(name), word, operand) = *self;
         let value = match operand {

@@ -1,4 +1,4 @@
-//! What a framework says about itself.
+//! The description of a framework.
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -36,7 +36,7 @@ pub struct Kind {
     /// JSON pointers into the specification where task templates stand; a launch names one by its
     /// place in this list.
     pub templates: Vec<String>,
-    /// A JSON pointer to the wished number of tasks; absent: unknown.
+    /// A JSON pointer to the desired number of tasks; absent if there is none.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub count: Option<String>,
 }

@@ -1,21 +1,21 @@
-//! More of a task template than it takes to start tasks, for schedulers that check or reckon.
+//! The resources, ports and constraints of a task template, for validation and calculations.
 
 use serde_json::Value;
 
 use crate::template::list;
 
-/// What the tasks of a template ask for. Fields that came later are left alone.
+/// What the tasks of a template request. Unknown fields are ignored.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Details {
     /// Thousandths of a cpu.
     pub cpus: u64,
     /// Bytes of memory.
     pub memory: u64,
-    /// Their ports, as they are written.
+    /// Their declared ports.
     pub ports: Vec<Port>,
-    /// Their priority; 0 where none is said.
+    /// Their priority; 0 by default.
     pub priority: i64,
-    /// Where they may go, as it is written.
+    /// Their placement constraints.
     pub constraints: Vec<Constraint>,
     /// The names in `run.env`.
     pub variables: Vec<String>,
@@ -26,25 +26,25 @@ pub struct Details {
 pub struct Port {
     /// Its name.
     pub name: String,
-    /// Its number; absent: one is picked for each task.
+    /// Its number; absent if each task gets a dynamic one.
     pub number: Option<u64>,
 }
 
-/// What a constraint is about.
+/// The type of a constraint.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Constraint {
-    /// One agent by itself: `is`, `like` or `unlike`.
+    /// An attribute of the agent: `is`, `like` or `unlike`.
     Agent,
-    /// How many tasks may be in one place: `unique` or `maxPer`.
+    /// A limit on the tasks per value: `unique` or `maxPer`.
     Limit,
-    /// Tasks are even over the values of this attribute.
+    /// Tasks are spread evenly over the values of this attribute.
     GroupBy(String),
-    /// Where other tasks are, or something that came after this SDK.
+    /// A constraint on other tasks, or one that is newer than this SDK.
     Other,
 }
 
 impl Details {
-    /// Reads them off the template that a normalised specification is.
+    /// Reads them from a normalized specification that is a task template.
     pub fn read(spec: &Value) -> Self {
         let (run, resources, placement) = (&spec["run"], &spec["resources"], &spec["placement"]);
         let port = |port: &Value| Port {

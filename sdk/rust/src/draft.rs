@@ -1,17 +1,17 @@
-//! Writes that are held back until it is known that they count: the treaty takes none back.
+//! Buffers state writes until they are known to apply, since the scheduler API cannot undo one.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 
-use crate::treaty::Treaty;
+use crate::scheduler_api::SchedulerApi;
 
-/// How many keys the treaty lists at once.
+/// The page size of a listing of keys.
 const LISTED: usize = 1024;
 
-/// By key; none: the pair is deleted.
+/// Values by key; `None` is a deletion.
 type Writes = BTreeMap<String, Option<Vec<u8>>>;
 
-/// Takes the writes of a turn while it is open; reads see them.
+/// Buffers the writes of a turn while it is open. Reads see them.
 #[derive(Debug, Default)]
 pub(crate) struct Draft(RefCell<Option<Writes>>);
 
@@ -24,7 +24,7 @@ impl Draft {
         self.0.take().unwrap_or_default()
     }
 
-    /// Holds a write back where it is open, and says whether it is.
+    /// Buffers a write if the draft is open, and returns whether it is.
     pub(crate) fn takes(&self, key: &str, value: Option<&[u8]>) -> bool {
         let mut writes = self.0.borrow_mut();
         if let Some(writes) = writes.as_mut() {
@@ -33,20 +33,20 @@ impl Draft {
         writes.is_some()
     }
 
-    /// What it has made of a pair, where it has written that.
+    /// The buffered value of a key, if it was written.
     pub(crate) fn get(&self, key: &str) -> Option<Option<Vec<u8>>> {
         self.0.borrow().as_ref()?.get(key).cloned()
     }
 
-    /// Lists keys as the treaty would after these writes.
-    pub(crate) fn list(&self, treaty: &dyn Treaty, prefix: &str, after: &str) -> Vec<String> {
-        let mut page = treaty.list(prefix, after);
+    /// Lists keys as the kernel would after these writes.
+    pub(crate) fn list(&self, api: &dyn SchedulerApi, prefix: &str, after: &str) -> Vec<String> {
+        let mut page = api.list(prefix, after);
         let Some(writes) = &*self.0.borrow() else {
             return page;
         };
         let mut keys = Vec::new();
         while let Some(last) = page.last().filter(|_| keys.len() < LISTED) {
-            let next = treaty.list(prefix, last);
+            let next = api.list(prefix, last);
             keys.extend(page.into_iter().filter(|key| !writes.contains_key(key)));
             page = next;
         }

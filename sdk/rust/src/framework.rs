@@ -1,4 +1,4 @@
-//! A framework of kinds that are structs, and the scheduler that follows from it.
+//! A framework whose kinds are structs, and the scheduler that is derived from it.
 
 use std::marker::PhantomData;
 use std::rc::Rc;
@@ -7,27 +7,27 @@ use schemars::JsonSchema;
 use serde_json::Value;
 
 use crate::cluster::Cluster;
+use crate::controller::{Controller, Removal, STATE_FULL, named};
 use crate::describe::{Description, Kind};
 use crate::migration::{check_form, migrate};
 use crate::problem::Problem;
 use crate::rows::{Call, Message, Workload};
 use crate::scheduler::Scheduler;
+use crate::scheduler_api::Reads;
 use crate::schema;
 use crate::spec::{Spec, read_spec};
 use crate::template::{self, Template};
-use crate::tending::{Removal, STATE_FULL, Tending, named};
-use crate::treaty::Reads;
 use crate::turn::Turn;
 use crate::work::Work;
 
-/// As how many rows it counts to read a specification.
+/// The cost of reading a specification, in rows.
 const ROWS_OF_A_SPEC: usize = 100;
 
-/// What answers a verb that is about no single workload.
+/// Handles a command that concerns no single workload.
 type Verb = fn(&mut Turn<'_>, &Call) -> Result<Value, String>;
 
-/// A name, kinds, and what else a framework has; [`crate::export_framework!`] makes a component of
-/// it.
+/// A framework's name, kinds, configuration and commands. [`crate::export_framework!`] makes a
+/// component of it.
 #[derive(Debug)]
 pub struct Framework {
     name: &'static str,
@@ -37,7 +37,7 @@ pub struct Framework {
     verbs: Vec<(&'static str, Verb)>,
 }
 
-/// A kind, without its type.
+/// A type-erased kind.
 #[derive(Debug)]
 struct Handled {
     name: String,
@@ -49,7 +49,7 @@ struct Handled {
     hear: fn(u64, &mut Turn<'_>, &[Message]),
 }
 
-/// A specification, without its type.
+/// A type-erased specification.
 trait AnySpec {
     fn tend(&self, work: &mut Work<'_, '_>) -> Result<(), String>;
     fn problems(&self, whole: &Value, before: Option<&Value>) -> Vec<Problem>;
@@ -67,7 +67,7 @@ impl<S: Spec> AnySpec for S {
     fn problems(&self, whole: &Value, before: Option<&Value>) -> Vec<Problem> {
         let problems = Spec::problems(self, whole);
         let before = before.filter(|_| problems.is_empty());
-        // Against a specification that this version cannot read, nothing is said.
+        // A change from a specification that this version cannot read is not validated.
         let before = before.and_then(|it| read_spec(it).ok());
         before.map_or(problems, |before| self.problems_of_change(&before))
     }
@@ -142,7 +142,7 @@ impl Framework {
             describe: describe::<S>,
             read: read::<S>,
             hear: |workload, turn, said| {
-                // The look that follows says why not.
+                // The next pass reports the error.
                 if migrate::<S>(workload, turn).is_ok() {
                     S::hear(workload, turn, said);
                 }
@@ -151,14 +151,14 @@ impl Framework {
         self
     }
 
-    /// Says what `spec.config` of the Framework is; [`Reads::config`] tells it.
+    /// Sets the type of the Framework's `spec.config`, which [`Reads::config`] returns.
     #[must_use]
     pub fn config<C: JsonSchema>(mut self) -> Self {
         self.config = Some(schema::of::<C>);
         self
     }
 
-    /// Adds a verb that changes something and is about no single workload.
+    /// Adds a mutating command that concerns no single workload.
     #[must_use]
     pub fn verb(mut self, name: &'static str, answer: Verb) -> Self {
         self.verbs.push((name, answer));
@@ -190,7 +190,7 @@ impl Framework {
     }
 }
 
-/// A specification as it was read.
+/// A parsed specification.
 struct Known {
     generation: u64,
     spec: Box<dyn AnySpec>,
@@ -209,11 +209,11 @@ pub struct Schedules<D> {
     defined: PhantomData<D>,
 }
 
-/// What is the same for all frameworks, and so is compiled once.
+/// The non-generic part, which is compiled once.
 struct Running {
     framework: Framework,
     kinds: Rc<[String]>,
-    tending: Tending<Option<Known>>,
+    controller: Controller<Option<Known>>,
     config: Option<Value>,
 }
 
@@ -228,14 +228,14 @@ impl<D: Defined> Default for Schedules<D> {
 
 impl Running {
     fn new(framework: Framework) -> Self {
-        let mut tending = Tending::default();
+        let mut controller = Controller::default();
         let kinds = framework.kinds.iter();
-        tending.looks.kept_bytes = kinds.clone().map(|it| it.kept_bytes).max().unwrap_or(0);
-        tending.looks.removals = kinds.clone().map(|it| it.removal).collect();
+        controller.passes.kept_bytes = kinds.clone().map(|it| it.kept_bytes).max().unwrap_or(0);
+        controller.passes.removals = kinds.clone().map(|it| it.removal).collect();
         Self {
             kinds: kinds.map(|kind| kind.name.clone()).collect(),
             framework,
-            tending,
+            controller,
             config: None,
         }
     }
@@ -243,10 +243,10 @@ impl Running {
     fn turn(&mut self, cluster: &Cluster, turn: &mut Turn<'_>) {
         self.hear(cluster, turn);
         self.follow_config(cluster, turn);
-        self.tending.for_changed_rows(cluster, |row, known| {
+        self.controller.for_changed_rows(cluster, |row, known| {
             known.take_if(|_| self.framework.kind_of(row).is_some_and(|it| it.autoscales));
         });
-        self.tending.turn(cluster, turn, |known, work| {
+        self.controller.turn(cluster, turn, |known, work| {
             work.kinds = Rc::clone(&self.kinds);
             if let Err(message) = tend(&self.framework, known, work) {
                 work.give_up(message);
@@ -268,7 +268,8 @@ impl Running {
             let known = self.framework.spec(row, turn.read)?;
             known.spec.call(row, turn, call)
         };
-        self.tending.call(&self.kinds, cluster, turn, call, answer)
+        self.controller
+            .call(&self.kinds, cluster, turn, call, answer)
     }
 
     fn query(
@@ -295,24 +296,24 @@ impl Running {
                 turn.together(|turn| {
                     let orders = turn.orders();
                     (kind.hear)(row.id, turn, said);
-                    // An order that is refused takes along what was kept, and so the answer.
+                    // If an operation is refused, so are the stored values, and thus the reply.
                     groups.extend((turn.orders() == orders).then_some(turn.group));
                 });
-                self.tending.looks.stir(row.id);
+                self.controller.passes.schedule(row.id);
             }
         }
-        // A task may end behind its last words, and these do not come again.
+        // A task may exit after its last message, which is not delivered again.
         turn.send_alone(&groups);
     }
 
-    /// Has all workloads looked at where the framework's configuration is another.
+    /// Schedules a pass for every workload if the framework's configuration has changed.
     fn follow_config(&mut self, cluster: &Cluster, turn: &Turn<'_>) {
         let config = self.framework.config.map(|_| turn.read.config());
         if self.config != config {
             self.config = config;
             cluster
                 .workloads()
-                .for_each(|it| self.tending.looks.stir(it.id));
+                .for_each(|it| self.controller.passes.schedule(it.id));
         }
     }
 }

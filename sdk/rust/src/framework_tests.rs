@@ -6,15 +6,15 @@ use serde_json::json;
 use super::*;
 use crate::rows::{Refusal, RefusedWish};
 use crate::runner::Runner;
+use crate::scheduler_api::SchedulerApi;
 use crate::slots::Slots;
 use crate::starts::Start;
 use crate::testing::{Asked, Stage, working_task};
-use crate::treaty::Treaty;
 
-/// Wants a task, keeps something and notes each look; keeps what it hears, and answers.
+/// Requests a task, stores a value and notes each pass. It stores each message, and replies.
 #[derive(Deserialize, JsonSchema)]
 struct Diary {
-    /// After how many ms it wants the next look.
+    /// The delay until its next pass, in ms.
     #[serde(default)]
     pause: u64,
     #[serde(default)]
@@ -110,7 +110,7 @@ fn a_workload_whose_writes_are_refused_rests_until_the_state_has_more_room() {
     assert_eq!(turn(&mut runner, &mut stage).notes.len(), 1);
 }
 
-/// Has the writes of two looks at a workload refused; gives what is asked for behind that.
+/// Refuses the writes of two passes, and returns the operations of the next turn.
 fn refused_twice(mut spec: Value) -> (Runner<Schedules<Diaries>>, Stage, Asked) {
     let (mut runner, mut stage) = begin();
     let run = json!({"command": "write"});
@@ -151,7 +151,7 @@ fn the_end_of_a_round_through_many_workloads_makes_no_room() {
     assert_eq!(turn(&mut runner, &mut stage), Asked::default());
 }
 
-/// What is kept of this message of a task that cannot be answered.
+/// The stored value after this message from a task that can receive no reply.
 fn kept_unanswered(body: Value) -> Option<Value> {
     let (mut runner, mut stage) = begin();
     stage.tasks.push((working_task(7), false));

@@ -1,6 +1,6 @@
-//! Plays scenarios in Kelson's simulated cluster against a scheduler that runs natively, in a test.
+//! Runs scenarios in Kelson's simulated cluster against a native build of a scheduler.
 //!
-//! It starts `kelson framework test --serve`: the program in `KELSON_BIN`, or `kelson` on `PATH`.
+//! It starts `kelson framework test --serve`, with the binary in `KELSON_BIN` or on `PATH`.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -18,12 +18,12 @@ use crate::columns::{
     OfferDemandColumns, RefusalColumns, RefusalDetailColumns, ResourceColumns, SuitableColumns,
     TaskColumns, VolumeColumns, WorkloadColumns,
 };
+use crate::operation_columns::{DemandColumns, EnvironmentColumns, LaunchColumns, SizeColumns};
 use crate::runner::Runner;
 use crate::scheduler::Scheduler;
-use crate::treaty::Treaty;
-use crate::wishes::{DemandColumns, EnvironmentColumns, LaunchColumns, SizeColumns};
+use crate::scheduler_api::SchedulerApi;
 
-/// The simulated cluster, in a process of its own that ends with this.
+/// The simulated cluster, in a child process that exits when this is dropped.
 #[derive(Debug)]
 pub struct Harness {
     child: RefCell<Child>,
@@ -57,18 +57,18 @@ impl Harness {
         })
     }
 
-    /// Plays a scenario that stands in a file, and gives its transcript.
+    /// Runs the scenario in a file, and returns its transcript.
     ///
     /// # Errors
-    /// Says where it fails and why.
+    /// The scenario fails. The message has the step and the cause.
     pub fn play_file<S: Scheduler>(&self, file: impl AsRef<Path>) -> Result<String, String> {
         self.serve::<S>(json!({"file": file.as_ref()}))
     }
 
-    /// The same for one that is given as JSON.
+    /// Runs a scenario that is given as JSON.
     ///
     /// # Errors
-    /// Says where it fails and why.
+    /// The scenario fails. The message has the step and the cause.
     pub fn play<S: Scheduler>(&self, scenario: &Value) -> Result<String, String> {
         self.serve::<S>(json!({"scenario": scenario}))
     }
@@ -117,7 +117,7 @@ impl Harness {
         }
     }
 
-    /// Says one line, and hears one.
+    /// Writes one line, and reads the reply.
     fn exchange(&self, said: &Value) -> Result<Value, String> {
         let mut line = String::new();
         let mut child = self.child.borrow_mut();
@@ -131,7 +131,7 @@ impl Harness {
         }
     }
 
-    /// Calls a function of the treaty. What traps in a component unwinds here.
+    /// Calls a function of the scheduler API. It unwinds where a component would trap.
     fn import<T: DeserializeOwned>(&self, name: &str, arguments: Value) -> T {
         let heard = self.exchange(&json!({"import": name, "arguments": arguments}));
         let result = heard.and_then(|mut heard| {
@@ -158,7 +158,7 @@ fn field<T: DeserializeOwned>(heard: &Value, name: &str) -> Result<T, String> {
     T::deserialize(value).map_err(|error| format!("invalid {name} from kelson: {error}"))
 }
 
-/// Functions whose arguments cross as they are.
+/// Functions whose arguments are passed unchanged.
 macro_rules! imports {
     ($($name:literal $method:ident($($argument:ident: $type:ty),*) $(-> $result:ty)?;)*) => {
         $(fn $method(&self, $($argument: $type),*) $(-> $result)? {
@@ -176,7 +176,7 @@ macro_rules! columns {
     };
 }
 
-impl Treaty for Harness {
+impl SchedulerApi for Harness {
     imports! {
         "tables.workloads" workloads(page: u32) -> WorkloadColumns;
         "tables.workload-spec" workload_spec(workload: u64, generation: u64) -> Option<String>;

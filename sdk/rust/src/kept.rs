@@ -1,12 +1,12 @@
-//! What is kept of a workload: values by name, as JSON among the seat's own pairs. They outlive
-//! instances and leaders, and go with the workload. What workloads share stays with the seat.
+//! Named JSON values in the seat's state, per workload or shared. They survive restores and leader
+//! changes. A workload's values are deleted with it.
 
 use std::collections::BTreeSet;
 
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use crate::treaty::Reads;
+use crate::scheduler_api::Reads;
 use crate::turn::Turn;
 
 const PREFIX: &str = "of/";
@@ -17,10 +17,10 @@ pub(crate) fn key(workload: u64, name: &str) -> String {
 }
 
 impl Reads<'_> {
-    /// What is kept of a workload under a name; writes of the same turn are seen.
+    /// Reads a stored value of a workload, including the writes of this turn.
     ///
     /// # Errors
-    /// It is there and no `T`.
+    /// The value is not a `T`.
     pub fn kept<T: DeserializeOwned>(
         &self,
         workload: u64,
@@ -29,10 +29,10 @@ impl Reads<'_> {
         parse(self.state(&key(workload, name)), name)
     }
 
-    /// What all workloads of the seat share under a name; writes of the same turn are seen.
+    /// Reads a value that all workloads of the seat share, including the writes of this turn.
     ///
     /// # Errors
-    /// It is there and no `T`.
+    /// The value is not a `T`.
     pub fn shared<T: DeserializeOwned>(&self, name: &str) -> Result<Option<T>, String> {
         parse(self.state(&format!("{SHARED}{name}")), name)
     }
@@ -49,13 +49,13 @@ pub(crate) fn parse<T: DeserializeOwned>(
 }
 
 impl Turn<'_> {
-    /// Keeps a value of a workload under a name of 200 bytes at the most. What is there already is
-    /// not written again.
+    /// Stores a value of a workload under a name of at most 200 bytes. An unchanged value is not
+    /// written again.
     pub fn keep(&mut self, workload: u64, name: &str, value: &impl Serialize) {
         self.write(workload, name, value);
     }
 
-    /// The same; returns how many bytes it has, and whether it is new.
+    /// Like [`Self::keep`], and returns the value's size and whether it has changed.
     pub(crate) fn write(
         &mut self,
         workload: u64,
@@ -65,13 +65,13 @@ impl Turn<'_> {
         self.write_at(&key(workload, name), value)
     }
 
-    /// Keeps a value for all workloads of the seat. It goes with none of them.
+    /// Stores a value for all workloads of the seat. It outlives each of them.
     pub fn share(&mut self, name: &str, value: &impl Serialize) {
         self.write_at(&format!("{SHARED}{name}"), value);
     }
 
     fn write_at(&mut self, key: &str, value: &impl Serialize) -> (usize, bool) {
-        // What has no JSON is kept as nothing, which is told to whoever reads it.
+        // A value that cannot be serialized is stored empty, so reading it fails.
         self.write_bytes(key, serde_json::to_vec(value).unwrap_or_default())
     }
 
@@ -83,7 +83,7 @@ impl Turn<'_> {
         (bytes.len(), is_new)
     }
 
-    /// Deletes what is kept of a workload under a name, where there is something.
+    /// Deletes a stored value of a workload, if it exists.
     pub fn discard(&mut self, workload: u64, name: &str) {
         let key = key(workload, name);
         if self.read.state(&key).is_some() {
@@ -92,12 +92,12 @@ impl Turn<'_> {
     }
 }
 
-/// The first keys of what is kept of a workload.
+/// The first page of a workload's keys.
 pub(crate) fn keys(read: Reads<'_>, workload: u64) -> Vec<String> {
     read.keys(&key(workload, ""), "")
 }
 
-/// The workloads of which something is kept.
+/// The workloads that have stored values.
 pub(crate) fn owners(read: Reads<'_>) -> BTreeSet<u64> {
     let owner = |key: &String| {
         let (workload, _) = key.strip_prefix(PREFIX)?.split_once('/')?;

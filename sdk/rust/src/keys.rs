@@ -1,25 +1,25 @@
-//! The keys by which the treaty knows rows of demand. They are made and read here alone.
+//! Encodes and decodes the keys of demand rows.
 
 use crate::map::Map;
 use crate::rows::Offer;
 use crate::turn::Demand;
 
 const GENERATION_BITS: u32 = 10;
-/// Where the place of a template stands in a key: above workload and generation.
+/// The offset of the template's index in a key, above workload and generation.
 const TEMPLATE_SHIFT: u32 = 46;
-/// From here on keys are of demand that one agent alone will do for.
+/// The first key of demand that is pinned to one agent.
 const PINNED: u64 = 1 << 52;
 
-/// Gives a row the same key for as long as it is wanted.
+/// Gives a row the same key for as long as it exists.
 #[derive(Debug, Default)]
 pub(crate) struct Keys {
-    /// A key has no room for an agent, so rows that name one are counted.
+    /// A key has no bits for an agent, so pinned rows are numbered.
     pinned: Map<(u64, u64, u32), u64>,
     count: u64,
 }
 
 impl Keys {
-    /// The key of a row; one for no task gives it up.
+    /// The key of a row. A row with a count of 0 releases it.
     pub(crate) fn of(&mut self, row: &Demand) -> u64 {
         let Some(agent) = row.agent else {
             return plain(row);

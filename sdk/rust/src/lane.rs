@@ -1,10 +1,10 @@
-//! Slots for tasks of several sorts.
+//! Divides a workload's slots among several types of tasks.
 
 use crate::rows::Task;
 
-/// A stretch of a workload's slots, for tasks of one sort, which are numbered from 0 within it.
+/// A range of a workload's slots for one type of task, indexed from 0.
 ///
-/// Running tasks have their slots, so a later version of a scheduler adds lanes at the end only.
+/// Running tasks keep their slots, so a later version of a scheduler may only append lanes.
 ///
 /// ```
 /// use kelson_sdk::Lane;
@@ -22,12 +22,12 @@ pub struct Lane {
 }
 
 impl Lane {
-    /// So many slots, from 0 on.
+    /// The first `slots` slots.
     pub const fn first(slots: u32) -> Self {
         Self { start: 0, slots }
     }
 
-    /// So many slots behind this lane.
+    /// The `slots` slots after this lane.
     #[must_use]
     pub const fn then(self, slots: u32) -> Self {
         Self {
@@ -36,7 +36,7 @@ impl Lane {
         }
     }
 
-    /// One of a row of lanes that are as long as this one, which is number 0.
+    /// A lane in a sequence of lanes of this length, in which this one is number 0.
     #[must_use]
     pub const fn nth(self, number: u32) -> Self {
         Self {
@@ -54,23 +54,24 @@ impl Lane {
         }
     }
 
-    /// The slot of the task with this number, which is to be less than the lane is long.
+    /// The slot with this index, which must be less than the lane's length.
     pub const fn slot(self, index: u32) -> u32 {
         self.start.saturating_add(index)
     }
 
-    /// The number of a slot in this lane, where it is in it.
+    /// The index of a slot, if it is in this lane.
     pub fn index_of(self, slot: u32) -> Option<u32> {
         slot.checked_sub(self.start).filter(|it| *it < self.slots)
     }
 
-    /// Its tasks among these, which come by slot, as [`Work::tasks`](crate::Work::tasks) do.
+    /// Selects its tasks from a list that is ordered by slot, such as
+    /// [`Work::tasks`](crate::Work::tasks).
     pub fn tasks<'s, 't>(self, tasks: &'s [&'t Task]) -> &'s [&'t Task] {
         let place = |index| tasks.partition_point(|task| task.slot < self.slot(index));
         tasks.get(place(0)..place(self.slots)).unwrap_or_default()
     }
 
-    /// Those of them that have this number, by age.
+    /// Selects the tasks with this index, oldest first.
     pub fn tasks_at<'s, 't>(self, index: u32, tasks: &'s [&'t Task]) -> &'s [&'t Task] {
         let start = self.slot(index);
         Self { start, slots: 1 }.tasks(tasks)

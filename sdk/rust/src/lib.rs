@@ -1,24 +1,25 @@
-//! What a framework author uses in Rust. A kind is a struct that implements [`Spec`]; a
-//! [`Framework`] of such kinds is exported with [`export_framework!`].
+//! The Rust SDK for Kelson schedulers. A kind is a struct that implements [`Spec`], and
+//! [`export_framework!`] exports a [`Framework`] of such kinds.
 //!
-//! This crate decides how rows cross the boundary, and does the bookkeeping: which workloads are
-//! looked at ([`Tending`]), how slots that want a task become demand and launches ([`Work`]), how
-//! tasks are kept running ([`Slots`]), what a task template says ([`template`]). Whoever
-//! wants whole turns implements [`Scheduler`], which all that is made of. It has no clock,
-//! randomness or I/O: a scheduler is a function of what it is shown. All of it but the exported
-//! functions compiles natively as well, so that a scheduler's logic is tested with `cargo test` in
-//! a simulated cluster ([`harness`]), or turn by turn on a [`testing::Stage`].
+//! This crate encodes the rows of the scheduler API and does the bookkeeping: which workloads are
+//! reconciled ([`Controller`]), how empty slots become demand and launches ([`Work`]), how tasks
+//! are kept running ([`Slots`]), and what a task template requests ([`template`]). For full control
+//! of each turn, implement [`Scheduler`], on which all of that is built. There is no clock,
+//! randomness or I/O: a scheduler is a function of its input. Everything but the exported functions
+//! also compiles natively, so `cargo test` can run a scheduler in a simulated cluster
+//! ([`harness`]), or turn by turn on a [`testing::Stage`].
 //!
-//! Read next: `README.md`, [`Spec`], `wit/` (the treaty).
+//! Read next: `README.md`, [`Spec`], and the scheduler API in `wit/`.
 
 mod amount;
 mod backoff;
 mod bindings;
 mod budget;
-mod calm;
 mod cluster;
 mod columns;
 mod constraints;
+mod controller;
+mod demand_sync;
 mod describe;
 mod details;
 mod draft;
@@ -29,10 +30,11 @@ pub mod harness;
 mod kept;
 mod keys;
 mod lane;
-mod last_words;
 mod map;
 mod migration;
 mod offers;
+mod operation_columns;
+mod panic_hook;
 mod place;
 mod problem;
 pub mod quantity;
@@ -40,22 +42,20 @@ mod rows;
 mod rules;
 mod runner;
 mod scheduler;
+mod scheduler_api;
 pub mod schema;
+mod settled_slots;
 mod slots;
 mod spec;
 #[cfg(not(target_arch = "wasm32"))]
 mod spelling;
 mod starts;
-mod stated;
 mod successors;
 mod table;
 pub mod template;
-mod tending;
 #[cfg(not(target_arch = "wasm32"))]
 pub mod testing;
-mod treaty;
 mod turn;
-mod wishes;
 mod work;
 
 pub use amount::Amount;
@@ -68,11 +68,15 @@ pub use columns::{
     TaskColumns, VolumeColumns, WorkloadColumns,
 };
 pub use constraints::{Attribute, Rule};
+/// Under the name that scheduler authors know from the manual of 0.2.0.
+pub use controller::Controller as Tending;
+pub use controller::Controller;
 pub use describe::{Description, Kind};
 pub use framework::{Defined, Framework, Schedules};
 pub use lane::Lane;
+pub use operation_columns::{DemandColumns, EnvironmentColumns, LaunchColumns, SizeColumns};
 #[doc(hidden)]
-pub use last_words::report_panics as __report_panics;
+pub use panic_hook::report_panics as __report_panics;
 pub use problem::{Field, Problem};
 pub use quantity::Span;
 pub use rows::{
@@ -82,15 +86,13 @@ pub use rows::{
 pub use rules::{BySlot, Clearing, Leeway};
 pub use runner::Runner;
 pub use scheduler::Scheduler;
+pub use scheduler_api::{Imports, Reads, SchedulerApi};
 pub use serde_json;
 pub use slots::{Rolling, Slots};
 pub use spec::{Spec, read_spec};
 pub use starts::{Start, Unmet};
 pub use successors::{Fit, Successors};
-pub use tending::Tending;
-pub use treaty::{Imports, Reads, Treaty};
 pub use turn::{Demand, Health, KillReason, Level, Placement, Rollout, Status, Together, Turn};
-pub use wishes::{DemandColumns, EnvironmentColumns, LaunchColumns, SizeColumns};
 pub use work::{OPERATIONS, Work};
 
 /// The example of the README, compiled and run.

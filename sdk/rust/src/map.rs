@@ -1,7 +1,7 @@
-//! Values in the order of their keys, in a [`Table`].
+//! An ordered map on a [`Table`].
 //!
-//! A `BTreeMap` is several times the code for each type of value, and every author waits for that
-//! to compile. It is the better one where keys come and go in no order.
+//! A `BTreeMap` generates several times the code for each value type, which slows every author's
+//! build. It is the better choice if keys are inserted and removed in random order.
 
 use crate::table::{Keyed, Table};
 

@@ -1,15 +1,15 @@
-//! Kept values whose form has changed from one version of a scheduler to the next.
+//! Migrates stored values whose format differs between versions of a scheduler.
 
+use crate::controller::STATE_FULL;
 use crate::kept;
+use crate::scheduler_api::Reads;
 use crate::spec::Spec;
-use crate::tending::STATE_FULL;
-use crate::treaty::Reads;
 use crate::turn::Turn;
 
-/// The name under which the form of a workload's values is kept beside them.
+/// The name under which the format version of a workload's values is stored.
 const FORM: &str = "#form";
 
-/// Has what is kept of a workload brought to the form of this version.
+/// Migrates the values of a workload to the current format.
 pub(crate) fn migrate<S: Spec>(workload: u64, turn: &mut Turn<'_>) -> Result<(), String> {
     bring_to(S::KEPT_FORM, S::migrate, workload, turn)
 }
@@ -20,7 +20,7 @@ fn bring_to(
     workload: u64,
     turn: &mut Turn<'_>,
 ) -> Result<(), String> {
-    // Reads show it as migrated, but the kernel will refuse that.
+    // Reads show the migrated values, but the kernel will refuse the writes.
     if turn.unmigrated.contains(&workload) {
         return Err(STATE_FULL.to_owned());
     }
@@ -34,7 +34,7 @@ fn bring_to(
             let outcome = turn.sparing_tasks(|turn| migrate(workload, found, turn));
             let writes = turn.draft.close();
             outcome?;
-            // First what makes room.
+            // Deletions come first, since they free space.
             for (key, _) in writes.iter().filter(|(_, value)| value.is_none()) {
                 turn.delete_state(key);
             }
@@ -49,13 +49,13 @@ fn bring_to(
             turn.unmigrated.push(workload);
             return Err(STATE_FULL.to_owned());
         }
-        // Later looks of this turn write the new form, whatever is refused of this one.
+        // Later passes of this turn write the new format, even if this group is refused.
         turn.begin_group();
     }
     Ok(())
 }
 
-/// Refuses to read what no turn has migrated yet.
+/// Rejects a read of values that are not migrated yet.
 pub(crate) fn check_form<S: Spec>(workload: u64, read: Reads<'_>) -> Result<(), String> {
     match form_of(workload, read)? {
         found if found == S::KEPT_FORM || kept::keys(read, workload).is_empty() => Ok(()),
@@ -82,7 +82,7 @@ mod tests {
     use crate::testing::Stage;
     use crate::work::Work;
 
-    /// Keeps `seeds`, in units that are a tenth with each form.
+    /// Stores `seeds`, in a unit that each format divides by ten.
     #[derive(Deserialize, JsonSchema)]
     struct Feeder<const FORM: u32> {}
 
@@ -161,7 +161,7 @@ mod tests {
         let draft = Draft::default();
         let mut turn = Turn::new(&stage, &draft, 0, 0, 1, Vec::new(), Vec::new());
         turn.keep(1, "seeds", &3);
-        // As for a message, and then for the look.
+        // Once for a message, and once for the pass.
         for _ in 0..2 {
             assert_eq!(migrate::<Feeder<1>>(1, &mut turn).unwrap_err(), STATE_FULL);
         }

@@ -1,5 +1,5 @@
-//! Demand, offers and launches one by one, for whoever decides more about places than
-//! [`Work::start`] does: that tasks of several templates go to one agent, for instance.
+//! Individual demands, offers and launches, for placement that [`Work::start`] cannot express, such
+//! as tasks of several templates on one agent.
 
 use crate::rows::Offer;
 use crate::starts::VARIABLES;
@@ -7,8 +7,8 @@ use crate::turn::Demand;
 use crate::work::{Work, room};
 
 impl Work<'_, '_> {
-    /// Asks for room for so many more tasks of a template, one at least, on one agent or on any.
-    /// Returns the row, of which more may be said.
+    /// Requests capacity for more tasks of a template, at least one, on one agent or on any.
+    /// Returns the row, so that its other fields can be set.
     pub fn demand(
         &mut self,
         generation: u64,
@@ -29,7 +29,7 @@ impl Work<'_, '_> {
         row
     }
 
-    /// What is left of the offers that answer [`Self::demand`] with the same arguments.
+    /// The unused offers that answer [`Self::demand`] with the same arguments.
     pub fn offers_for(
         &self,
         generation: u64,
@@ -43,11 +43,11 @@ impl Work<'_, '_> {
         })
     }
 
-    /// Launches a task in each of these slots from its offer, all of them or none, each with these
-    /// variables. Returns whether the turn had room for that.
+    /// Launches a task in each of these slots from its offer, all or none, with these variables.
+    /// Returns whether the turn's budget allowed it.
     pub fn launch_together(&mut self, tasks: &[(u32, Offer)], variables: &[(&str, &str)]) -> bool {
         let beside = VARIABLES.saturating_mul(u64::try_from(tasks.len()).unwrap_or(u64::MAX));
-        self.is_cut |= room(self.turn, self.words.saturating_add(beside)) < tasks.len();
+        self.is_cut |= room(self.turn, self.reserved.saturating_add(beside)) < tasks.len();
         if self.is_cut {
             return false;
         }

@@ -1,5 +1,5 @@
-//! Which offer each start takes: spread over the agents that have the fewest tasks of the workload,
-//! or packed on those that have the most. Which agents will do at all is settled by the offers.
+//! Chooses the offer for each launch: spreads over the agents with the fewest tasks of the
+//! workload, or packs onto those with the most. The offers already limit this to eligible agents.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, VecDeque};
@@ -7,16 +7,16 @@ use std::collections::{BTreeMap, VecDeque};
 use crate::rows::Offer;
 use crate::turn::Placement;
 
-/// Gives the places in `offers` that so many starts take, as far as there is room. `load` says how
-/// many tasks of the workload an agent has.
+/// Returns an index into `offers` for each of `starts` launches, as far as capacity allows. `load`
+/// has the workload's number of tasks on each agent.
 pub(crate) fn place(
     starts: usize,
     offers: &[Offer],
     load: &BTreeMap<u32, u32>,
     placement: Placement,
 ) -> Vec<usize> {
-    // The tasks that its agent has, its place, and how many more it has room for. The place decides
-    // among equals, so that the same rows give the same places.
+    // The agent's tasks, the offer's index, and its remaining capacity. The index breaks ties,
+    // which makes the result deterministic.
     let mut room: Vec<(u32, usize, u32)> = Vec::with_capacity(offers.len());
     for (place, offer) in offers.iter().enumerate() {
         if offer.count > 0 {
@@ -32,7 +32,7 @@ pub(crate) fn place(
 
 fn spread(starts: usize, mut room: Vec<(u32, usize, u32)>) -> Vec<usize> {
     room.sort_unstable();
-    // Offers are taken in order, so those that come back with one task more are in order too.
+    // Offers are taken in order, so those that return with one more task stay in order too.
     let (mut unused, mut used) = (room.iter(), VecDeque::new());
     let mut places = Vec::with_capacity(starts);
     while places.len() < starts {
@@ -52,7 +52,7 @@ fn spread(starts: usize, mut room: Vec<(u32, usize, u32)>) -> Vec<usize> {
     places
 }
 
-/// Where most of it is already, and then where most of the rest has room.
+/// Prefers the agent with the most tasks, and then the one with the most capacity.
 fn pack(starts: usize, mut room: Vec<(u32, usize, u32)>) -> Vec<usize> {
     room.sort_unstable_by_key(|(load, place, left)| (Reverse((*load, *left)), *place));
     let all = |(_, place, left)| (0..left).map(move |_| place);

@@ -1,4 +1,4 @@
-//! What is wrong with a specification, and at which of its fields.
+//! Validation errors, and the fields that they refer to.
 
 use std::borrow::Cow;
 use std::fmt::Display;
@@ -6,18 +6,18 @@ use std::fmt::Display;
 use serde::Serialize;
 use serde_json::Value;
 
-/// A place in a specification; [`field!`](crate::field) names one.
+/// A path in a specification, made by [`field!`](crate::field).
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Field(Cow<'static, str>);
 
 impl Field {
-    /// For [`field!`](crate::field): one that is known as the scheduler is compiled takes no fuel.
+    /// For [`field!`](crate::field): a path that is known at compile time costs no fuel.
     #[doc(hidden)]
     pub const fn known(pointer: &'static str) -> Self {
         Self(Cow::Borrowed(pointer))
     }
 
-    /// For [`field!`](crate::field): has its names checked, in native tests.
+    /// For [`field!`](crate::field): checks its names in native tests.
     #[doc(hidden)]
     #[inline]
     #[must_use]
@@ -27,14 +27,14 @@ impl Field {
         self
     }
 
-    /// The field of this one that has a name, or its item that has a number.
+    /// A field or list item below this one.
     #[must_use]
     pub fn then(&self, step: impl Display) -> Self {
         let step = step.to_string().replace('~', "~0").replace('/', "~1");
         Self(format!("{}/{step}", self.0).into())
     }
 
-    /// What a specification has there; null where that is nothing.
+    /// Its value in a specification; null if it is absent.
     pub fn of<'a>(&self, whole: &'a Value) -> &'a Value {
         whole.pointer(&self.0).unwrap_or(&Value::Null)
     }
@@ -46,11 +46,11 @@ impl Display for Field {
     }
 }
 
-/// Names a [`Field`] as manifests spell it, with numbers and keys in brackets. Without anything it
-/// is all of the specification.
+/// Names a [`Field`] as manifests spell it, with indexes and keys in brackets. Without arguments it
+/// is the whole specification.
 ///
-/// In native tests, a turn or question fails that comes by a field which neither struct nor task
-/// template has. A component does not check.
+/// In native tests, a turn or query fails if it uses a field that neither the struct nor the task
+/// template has. A component does not check this.
 ///
 /// ```
 /// use kelson_sdk::{Problem, field};
@@ -92,7 +92,7 @@ impl Problem {
         }
     }
 
-    /// The same, found in the part of a specification that stands at this field.
+    /// The same problem, relative to the part of a specification at this field.
     #[must_use]
     pub fn within(mut self, part: &Field) -> Self {
         self.pointer.insert_str(0, &part.0);

@@ -1,4 +1,4 @@
-//! Quantities of a normalised specification, for schedulers that reckon with them.
+//! Parses and formats the quantities of a normalized specification.
 
 use std::borrow::Cow;
 use std::fmt;

@@ -1,4 +1,4 @@
-//! Rows as an author sees them; `wit/tables.wit` says what each column means.
+//! The rows that a scheduler sees. `wit/tables.wit` defines each column.
 
 use std::collections::BTreeMap;
 
@@ -7,7 +7,7 @@ use serde_json::Value;
 /// One object of a kind of the framework.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Workload {
-    /// Names it for ever.
+    /// Its ID, which is never reused.
     pub id: u64,
     /// Grows with each change of the specification.
     pub generation: u64,
@@ -15,43 +15,43 @@ pub struct Workload {
     pub good_generation: Option<u64>,
     /// The generation that must not be tried.
     pub quarantined_generation: Option<u64>,
-    /// Names the content of template 0 of `generation`.
+    /// Identifies the content of template 0 of `generation`.
     pub template_id: u64,
-    /// Names the content of template 0 of `good_generation`.
+    /// Identifies the content of template 0 of `good_generation`.
     pub good_template_id: Option<u64>,
-    /// Cluster time in ms at which `generation` came to be.
+    /// The cluster time in ms at which `generation` was created.
     pub generation_since: u64,
-    /// Place of the kind in the description's list.
+    /// The index of its kind in the description.
     pub kind: u32,
-    /// It was removed: its tasks must end. The row leaves the cluster when the last of them has.
+    /// It was removed, and its tasks must stop. The row disappears after the last of them.
     pub is_gone: bool,
 }
 
-/// Where a task stands; `Finished`, `Failed`, `Killed` and `Lost` are terminal.
+/// The state of a task. `Finished`, `Failed`, `Killed` and `Lost` are terminal.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum TaskState {
-    /// Decided, not yet taken up by the agent.
+    /// Assigned, but not yet received by the agent.
     Staging,
     /// The agent starts the program.
     Starting,
     /// The program runs.
     Running,
-    /// Asked to end; still there.
+    /// Asked to stop, and still running.
     Stopping,
-    /// Ended by itself with exit status 0.
+    /// Exited with status 0.
     Finished,
-    /// Ended by itself otherwise, or could not be started.
+    /// Exited with another status, or could not start.
     Failed,
-    /// Ended because the kernel asked for it.
+    /// Stopped at the kernel's request.
     Killed,
-    /// Nobody knows: its agent is gone.
+    /// Unknown, because its agent is gone.
     Lost,
-    /// A state that came after this SDK, by its number. The task has not ended.
+    /// A non-terminal state that is newer than this SDK, by its number.
     Other(u32),
 }
 
 impl TaskState {
-    /// All states that this SDK knows, by the number under which they cross the boundary.
+    /// All states that this SDK knows, indexed by their number in the scheduler API.
     pub const ALL: [TaskState; 8] = [
         Self::Staging,
         Self::Starting,
@@ -63,7 +63,7 @@ impl TaskState {
         Self::Lost,
     ];
 
-    /// Whether the task has ended for good.
+    /// Whether the task has terminated.
     #[inline]
     pub fn is_terminal(self) -> bool {
         match self {
@@ -75,84 +75,83 @@ impl TaskState {
     }
 }
 
-/// What a task's health check says.
+/// The result of a task's health check.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default)]
 pub enum Check {
-    /// No probe has succeeded or failed for good yet.
+    /// No probe has been conclusive yet.
     #[default]
     Unknown,
     /// It works.
     Healthy,
-    /// Too many probes in a row have failed.
+    /// Too many consecutive probes have failed.
     Unhealthy,
 }
 
 impl Check {
-    /// All answers, by the number under which they cross the boundary; any other is `Unknown`.
+    /// All results, indexed by their number in the scheduler API. Any other is `Unknown`.
     pub const ALL: [Check; 3] = [Self::Unknown, Self::Healthy, Self::Unhealthy];
 }
 
-/// One running or ended unit of a workload.
+/// A running or terminated instance of a workload.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Task {
-    /// Names it for ever; a later task has a larger number.
+    /// Its ID, which is never reused. A later task has a larger one.
     pub id: u64,
-    /// Whose it is.
+    /// Its workload.
     pub workload: u64,
     /// The generation that it runs.
     pub generation: u64,
-    /// Place of its template in the kind's list.
+    /// The index of its template in the kind's list.
     pub template: u32,
-    /// Names the content of its template.
+    /// Identifies the content of its template.
     pub template_id: u64,
     /// Which slot of the workload it fills.
     pub slot: u32,
-    /// Where it is; see [`Agent::id`].
+    /// Its agent; see [`Agent::id`].
     pub agent: u32,
-    /// Where it stands.
+    /// Its state.
     pub state: TaskState,
-    /// What its health check says.
+    /// The result of its health check.
     pub health: Check,
     /// Whether it may take traffic.
     pub is_ready: bool,
-    /// Whether it was asked to end.
+    /// Whether it was asked to stop.
     pub is_stop_asked: bool,
-    /// Whether a person ended it.
+    /// Whether a user stopped it.
     pub is_ended_by_hand: bool,
     /// Whether the memory limit killed it.
     pub is_out_of_memory: bool,
-    /// Whether its agent was lost, ended or drained under it, or it gave way to a higher priority:
-    /// no fault of the program, so a new try need not wait.
+    /// Whether its agent was lost, stopped or drained, or the task was preempted. Its command is
+    /// not at fault, so a retry needs no delay.
     pub is_agent_lost: bool,
-    /// Whether it never ran because others had its ports: no fault of the program either, but a new
-    /// try may find them taken again.
+    /// Whether it never ran because its ports were in use. A retry may find them in use again.
     pub is_port_taken: bool,
-    /// Whether it never ran because its machine could not start it: the disk is full, for instance.
-    /// A new try goes elsewhere, where there is room.
+    /// Whether it never ran because its node could not start it, for example with a full disk. A
+    /// retry goes to another node if one has capacity.
     pub is_machine_unfit: bool,
     /// Cluster time in ms since which it is in `state`.
     pub state_since: u64,
-    /// Cluster time in ms since which it is healthy without a break.
+    /// Cluster time in ms since which it has been continuously healthy.
     pub healthy_since: Option<u64>,
-    /// Cluster time in ms until which it is to move off: others of a higher priority need its room,
-    /// and the kernel ends it then; or it would stand better elsewhere, and stays. Absent: it need
-    /// not go.
+    /// The cluster time in ms by which it should move. If it is being preempted, the kernel stops
+    /// it then; if it only has a better node, it stays. Absent if it need not move.
     pub deadline: Option<u64>,
     /// Its exit status.
     pub exit_code: Option<i32>,
-    /// How often its slot was tried in a row without a task that stayed healthy, this one included;
-    /// begins at 1. Where it [was refused](Self::is_refused): how often in a row that happened.
+    /// The consecutive attempts of its slot without a task that stayed healthy, from 1 and
+    /// including this one. If it [was refused](Self::is_refused), the number of consecutive
+    /// refusals.
     pub attempts: u32,
 }
 
 impl Task {
-    /// Whether it is there and was not asked to end.
+    /// Whether it has neither terminated nor been asked to stop.
     #[inline]
     pub fn is_live(&self) -> bool {
         !self.state.is_terminal() && self.state != TaskState::Stopping && !self.is_stop_asked
     }
 
-    /// Whether it runs, works and may take traffic, as far as its agent has said.
+    /// Whether it is running, healthy and ready, according to its agent's last report.
     #[inline]
     pub fn is_working(&self) -> bool {
         self.state == TaskState::Running
@@ -161,7 +160,7 @@ impl Task {
             && self.healthy_since.is_some()
     }
 
-    /// Whether it never ran, and its program had no part in that.
+    /// Whether it never ran, through no fault of its command.
     #[inline]
     pub fn is_refused(&self) -> bool {
         self.is_port_taken || self.is_machine_unfit
@@ -173,34 +172,34 @@ impl Task {
 pub struct Endpoint {
     /// The task.
     pub task: u64,
-    /// The address of its agent, as other machines know it.
+    /// The address of its agent, as other nodes reach it.
     pub address: String,
-    /// The port's name; empty where the task has no ports.
+    /// The port's name; empty if the task has no ports.
     pub name: String,
-    /// The port's number; 0 where the task has no ports.
+    /// The port's number; 0 if the task has no ports.
     pub port: u32,
 }
 
-/// Whether an agent can be counted on.
+/// The state of an agent.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum AgentState {
-    /// Tasks may go there.
+    /// It accepts tasks.
     Ready,
-    /// It is offered no more, and its tasks are to move off.
+    /// It gets no new tasks, and its tasks must move.
     Draining,
-    /// It cannot be reached now; its tasks may still run, and the kernel says when they are lost.
+    /// It does not answer. Its tasks may still run, until the kernel marks them lost.
     Unreachable,
     /// It will not come back.
     Gone,
-    /// A state that came after this SDK, by its number. How its tasks are is what their rows say.
+    /// A state that is newer than this SDK, by its number. The rows of its tasks are current.
     Other(u32),
 }
 
 impl AgentState {
-    /// All states that this SDK knows, by the number under which they cross the boundary.
+    /// All states that this SDK knows, indexed by their number in the scheduler API.
     pub const ALL: [AgentState; 4] = [Self::Ready, Self::Draining, Self::Unreachable, Self::Gone];
 
-    /// Whether what is said of its tasks is how they are now.
+    /// Whether the rows of its tasks are current.
     #[inline]
     pub fn is_reachable(self) -> bool {
         match self {
@@ -210,16 +209,16 @@ impl AgentState {
     }
 }
 
-/// A machine that runs tasks.
+/// A node that runs tasks.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Agent {
-    /// Names it.
+    /// Its ID.
     pub id: u32,
-    /// Whether it can be counted on.
+    /// Its state.
     pub state: AgentState,
     /// Cluster time in ms since which it is in `state`.
     pub since: u64,
-    /// Cluster time in ms at which the kernel ends what is left there of a drain.
+    /// The cluster time in ms at which the kernel stops the tasks that remain in a drain.
     pub deadline: Option<u64>,
     /// Thousandths of a cpu that are free.
     pub free_cpus: u64,
@@ -227,69 +226,68 @@ pub struct Agent {
     pub free_memory: u64,
     /// Bytes of disk that are free.
     pub free_disk: u64,
-    /// What else it has, by name.
+    /// Its other resources, by name.
     pub others: BTreeMap<String, Supply>,
 }
 
-/// How much there is of a resource on an agent, in thousandths of one.
+/// The amount of a resource on an agent, in thousandths.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Supply {
-    /// What the agent gives.
+    /// The agent's total.
     pub total: u64,
-    /// What of it is free.
+    /// The unallocated part.
     pub free: u64,
 }
 
 impl Agent {
-    /// How much is free of a resource that not every agent has, such as `gpus`, in thousandths of
-    /// one.
+    /// The free amount of an optional resource, such as `gpus`, in thousandths.
     pub fn free(&self, resource: &str) -> u64 {
         self.others.get(resource).map_or(0, |supply| supply.free)
     }
 }
 
-/// Room for `count` tasks of one demand on one agent; valid for one turn.
+/// Capacity for `count` tasks of one demand on one agent; valid for one turn.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Offer {
-    /// Names it within the turn.
+    /// Its ID within the turn.
     pub id: u32,
-    /// How the treaty names the demand that it answers: for whoever plays the kernel.
+    /// The key of the demand that it answers, for tests that act as the kernel.
     #[doc(hidden)]
     pub key: u64,
     /// The workload that it is for.
     pub workload: u64,
-    /// The generation that it is for: that of the demand, so maybe not the newest.
+    /// The generation of the demand, which may not be the newest.
     pub generation: u64,
     /// The template that it is for.
     pub template: u32,
-    /// Where.
+    /// The agent.
     pub agent: u32,
-    /// For how many tasks.
+    /// The number of tasks.
     pub count: u32,
 }
 
-/// An operation of the last counted turn that was not carried out.
+/// An operation of the last committed turn that was not carried out.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Refusal {
     /// The group that it was in.
     pub group: u32,
     /// The task, workload or call that it named.
     pub subject: u64,
-    /// Why, for people.
+    /// The cause, as a message.
     pub reason: String,
-    /// What was refused.
+    /// The type of the operation.
     pub wish: RefusedWish,
-    /// Why, for the scheduler.
+    /// The cause, as a code.
     pub code: RefusalCode,
-    /// The slot of a launch; 0 of anything else.
+    /// The slot of a launch; otherwise 0.
     pub slot: u32,
 }
 
-/// What was refused, as the functions of `wit/outcome.wit` are called.
+/// The type of a refused operation, named as in `wit/outcome.wit`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default)]
 #[expect(missing_docs, reason = "each function is documented in wit/")]
 pub enum RefusedWish {
-    /// Several things, of which the reason tells the number, or something that came after this SDK.
+    /// Several operations, whose number is in the reason, or a type that is newer than this SDK.
     #[default]
     Other,
     Launch,
@@ -300,14 +298,14 @@ pub enum RefusedWish {
     Quarantine,
     Note,
     Demand,
-    /// A write of the seat's own pairs.
+    /// A write to the seat's state.
     Write,
     Reply,
     Send,
 }
 
 impl RefusedWish {
-    /// All of them, by the number under which they cross the boundary; any other is `Other`.
+    /// All types, indexed by their number in the scheduler API. Any other is `Other`.
     pub const ALL: [RefusedWish; 12] = [
         Self::Other,
         Self::Launch,
@@ -327,27 +325,27 @@ impl RefusedWish {
 /// Why something was refused.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default)]
 pub enum RefusalCode {
-    /// The reason alone tells.
+    /// Only the reason has the cause.
     #[default]
     Other,
-    /// The launch is not what its offer is for, or one too many.
+    /// The launch does not match its offer, or exceeds it.
     NotOffered,
-    /// It names nothing of this seat, or what is not kept any more.
+    /// It names nothing in this seat, or something that is no longer retained.
     Unknown,
-    /// The workload was removed, the task has ended, or the call waits no more.
+    /// The workload was removed, the task has terminated, or the call is no longer pending.
     Over,
     /// The generation is quarantined.
     Quarantined,
     /// The agent cannot take the task now.
     NoPlace,
-    /// A namespace would have more than its limit.
+    /// It would exceed the limit of a namespace.
     NamespaceLimit,
-    /// It is more than may be, or has no right form.
+    /// It exceeds a limit, or is malformed.
     Beyond,
 }
 
 impl RefusalCode {
-    /// All codes, by the number under which they cross the boundary; any other is `Other`.
+    /// All codes, indexed by their number in the scheduler API. Any other is `Other`.
     pub const ALL: [RefusalCode; 8] = [
         Self::Other,
         Self::NotOffered,
@@ -360,28 +358,28 @@ impl RefusalCode {
     ];
 }
 
-/// Something that somebody asks of the scheduler by a verb of its own that changes something.
+/// A user's call of one of the framework's mutating commands.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Call {
-    /// Names it for ever.
+    /// Its ID, which is never reused.
     pub id: u64,
-    /// Cluster time in ms at which it came.
+    /// The cluster time in ms at which it arrived.
     pub since: u64,
-    /// The verb.
+    /// The command's name.
     pub verb: String,
     /// Its arguments.
     pub arguments: Value,
-    /// Who asks; they may change things in this namespace.
+    /// The caller, who may change objects in this namespace.
     pub caller: String,
 }
 
-/// Something that a task has said over its socket.
+/// A message that a task has sent over its socket.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Message {
-    /// Which task; it may have ended since.
+    /// The task, which may have terminated since.
     pub task: u64,
     /// The message's number among those of its task, from 1.
     pub number: u64,
-    /// What it says.
+    /// Its content.
     pub body: Value,
 }

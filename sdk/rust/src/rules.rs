@@ -1,4 +1,4 @@
-//! What [`Slots`](crate::Slots) goes by, for whoever plans slots in another way.
+//! The rules of [`Slots`](crate::Slots), for schedulers that plan their slots themselves.
 
 use crate::amount::Amount;
 use crate::cluster::Cluster;
@@ -12,39 +12,39 @@ impl Cluster {
         task.is_working() && self.is_reachable(task.agent)
     }
 
-    /// Whether a task has failed its health check. Nobody can tell while its agent is cut off.
+    /// Whether a task has failed its health check. It is false while its agent is unreachable.
     #[inline]
     pub fn is_unhealthy(&self, task: &Task) -> bool {
         task.health == Check::Unhealthy && self.is_reachable(task.agent)
     }
 
-    /// Whether a task may not stay where it is: its agent is drained, it gives way to others, or it
-    /// would stand better elsewhere.
+    /// Whether a task should move: its agent is being drained, it is being preempted, or it has a
+    /// better node.
     #[inline]
     pub fn has_to_go(&self, task: &Task) -> bool {
         task.deadline.is_some() || self.is_draining(task.agent)
     }
 
-    /// Whether a task is to be replaced elsewhere. One with a volume stays, since that does.
+    /// Whether a task must be replaced on another agent. One with a volume stays with that volume.
     #[inline]
     pub fn is_to_move(&self, task: &Task, template: &Template) -> bool {
         self.has_to_go(task) && !template.has_volumes
     }
 }
 
-/// What is done next about a task that nobody wants.
+/// The next step in removing an unwanted task.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Clearing {
-    /// It is there.
+    /// It is live.
     Kill,
-    /// It is ending.
+    /// It is stopping.
     Wait,
-    /// It has ended.
+    /// It has terminated.
     Forget,
 }
 
 impl Task {
-    /// The cluster time from which it counts, where it has to be healthy for so many ms.
+    /// The cluster time from which it is available, given the minimum healthy time in ms.
     #[inline]
     pub fn proved_at(&self, min_healthy: u64) -> Option<u64> {
         Some(self.healthy_since?.saturating_add(min_healthy))
@@ -62,7 +62,7 @@ impl Task {
         self.has_proved(min_healthy, self.state_since)
     }
 
-    /// What is done next where nobody wants it.
+    /// The next step in removing it.
     #[inline]
     pub fn clearing(&self) -> Clearing {
         if self.state.is_terminal() {
@@ -75,7 +75,7 @@ impl Task {
     }
 }
 
-/// How many slots a rollout may have in hand at a time.
+/// How many slots a rollout may change concurrently.
 ///
 /// ```
 /// use kelson_sdk::{Amount, Leeway};
@@ -93,7 +93,7 @@ pub struct Leeway {
 }
 
 impl Leeway {
-    /// What a manifest's amounts come to among so many slots: never nothing at all.
+    /// Resolves a manifest's amounts for this many slots. The result always allows progress.
     pub fn of(max_unavailable: Amount, max_surge: Amount, slots: u32) -> Self {
         let leeway = Self {
             away: max_unavailable.floor_of(slots),
@@ -105,7 +105,7 @@ impl Leeway {
         }
     }
 
-    /// The same where nothing can be started beside what it replaces.
+    /// The same for tasks that cannot run beside their successors.
     #[inline]
     #[must_use]
     pub fn without_surge(self) -> Self {
@@ -116,20 +116,20 @@ impl Leeway {
     }
 }
 
-/// Hands out, slot by slot, tasks that come as [`Work::tasks`](crate::Work::tasks) do. It holds
-/// those that are left.
+/// Iterates by slot over tasks in the order of [`Work::tasks`](crate::Work::tasks). It holds the
+/// remaining ones.
 #[derive(Debug, Clone)]
 pub struct BySlot<'s, 't>(pub &'s [&'t Task]);
 
 impl<'s, 't> BySlot<'s, 't> {
-    /// The tasks of the next slot, where that is a lower one than this.
+    /// The tasks of the next slot, if that is lower than `slot`.
     #[inline]
     pub fn next_below(&mut self, slot: u32) -> Option<&'s [&'t Task]> {
         let first = self.0.first().filter(|task| task.slot < slot)?;
         Some(self.next_at(first.slot))
     }
 
-    /// The tasks of this slot, where it is the next; else none.
+    /// The tasks of this slot if it is the next; otherwise none.
     #[inline]
     pub fn next_at(&mut self, slot: u32) -> &'s [&'t Task] {
         let mut count = 0;

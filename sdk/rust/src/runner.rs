@@ -1,41 +1,41 @@
-//! From the exported functions to a scheduler: restores, reads the tables, takes the turn, hands
-//! over what it wants.
+//! Implements the exported functions for a scheduler: restores, reads the tables, runs the turn,
+//! and sends its operations.
 
 use serde::Deserialize;
 use serde_json::{Value, json};
 
 use crate::cluster::Cluster;
 use crate::columns;
+use crate::demand_sync::DemandSync;
 use crate::describe::Description;
 use crate::draft::Draft;
 use crate::problem::Problem;
 use crate::rows::Call;
 use crate::scheduler::Scheduler;
+use crate::scheduler_api::{Reads, SchedulerApi};
 #[cfg(not(target_arch = "wasm32"))]
 use crate::spelling::{check_problems, checked};
-use crate::stated::Stated;
-use crate::treaty::{Reads, Treaty};
 use crate::turn::Turn;
 
 /// One seat's scheduler with its cached rows.
 ///
-/// *Flow*: `restore` once, then `turn` again and again. *Guarantees*: a turn that ends in an error
-/// has asked for nothing (but state writes, which the kernel buffers). *Assumes*: the host drops
-/// the instance after a void turn, so that what is cached here is what the kernel holds.
+/// *Flow*: `restore` once, then `turn` repeatedly. *Guarantees*: a turn that fails has sent nothing
+/// but state writes, which the kernel buffers. *Assumes*: the host drops the instance after an
+/// aborted turn, so the cache always matches the kernel's state.
 #[derive(Debug, Default)]
 pub struct Runner<S> {
     scheduler: S,
     seat: Seat,
 }
 
-/// What is the same for all schedulers, and so is compiled once.
+/// The non-generic part, which is compiled once.
 #[derive(Debug, Default)]
 struct Seat {
     cluster: Cluster,
-    stated: Stated,
+    demand_sync: DemandSync,
 }
 
-/// A scheduler, without its type.
+/// A type-erased scheduler.
 trait AnyScheduler {
     fn description(&self) -> Description;
     fn validate(&self, about: &AboutSpec) -> Vec<Problem>;
@@ -68,7 +68,7 @@ impl<S: Scheduler> AnyScheduler for S {
     }
 }
 
-/// What is asked of `validate` and `variables`. Fields that came later are left alone.
+/// The arguments of `validate` and `variables`. Unknown fields are ignored.
 #[derive(Deserialize)]
 struct AboutSpec {
     kind: String,
@@ -78,7 +78,7 @@ struct AboutSpec {
     template: String,
 }
 
-/// What is asked of `query`, in the same way.
+/// The arguments of `query`. Unknown fields are ignored.
 #[derive(Deserialize)]
 struct AboutVerb {
     verb: String,
@@ -86,46 +86,43 @@ struct AboutVerb {
 }
 
 impl<S: Scheduler> Runner<S> {
-    /// Answers a question of the treaty with what the scheduler says, JSON text in and out.
+    /// Passes a question of the scheduler API to the scheduler. Arguments and result are JSON.
     ///
     /// # Errors
-    /// The question is not known, its arguments are not those of the treaty, or the scheduler says
-    /// what is wrong.
+    /// The question is unknown, its arguments are invalid, or the scheduler returns an error.
     pub fn ask(
         &self,
-        treaty: &dyn Treaty,
+        api: &dyn SchedulerApi,
         question: &str,
         arguments: &str,
     ) -> Result<String, String> {
         checked(S::describe, || {
-            self.seat.ask(&self.scheduler, treaty, question, arguments)
+            self.seat.ask(&self.scheduler, api, question, arguments)
         })
     }
 
-    /// Reads all tables anew.
+    /// Reads all tables again.
     ///
     /// # Errors
-    /// A page breaks the treaty.
-    pub fn restore(&mut self, treaty: &dyn Treaty) -> Result<(), String> {
+    /// A page violates the scheduler API.
+    pub fn restore(&mut self, api: &dyn SchedulerApi) -> Result<(), String> {
         *self = Self::default();
-        self.seat.read_rows(treaty)
+        self.seat.read_rows(api)
     }
 
     /// Takes one turn.
     ///
     /// # Errors
-    /// A page breaks the treaty, or the scheduler says so.
+    /// A page violates the scheduler API, or the scheduler returns an error.
     pub fn turn(
         &mut self,
-        treaty: &dyn Treaty,
+        api: &dyn SchedulerApi,
         now: u64,
         seed: u64,
         number: u64,
     ) -> Result<(), String> {
         let Self { scheduler, seat } = self;
-        checked(S::describe, || {
-            seat.turn(scheduler, treaty, now, seed, number)
-        })
+        checked(S::describe, || seat.turn(scheduler, api, now, seed, number))
     }
 
     /// The rows as the last call left them.
@@ -134,7 +131,7 @@ impl<S: Scheduler> Runner<S> {
     }
 }
 
-/// In a cluster, a misspelt field is no reason to stop.
+/// In a cluster, a misspelled field does not stop the scheduler.
 #[cfg(target_arch = "wasm32")]
 fn checked<T>(_: fn() -> Description, call: impl FnOnce() -> T) -> T {
     call()
@@ -144,7 +141,7 @@ impl Seat {
     fn ask(
         &self,
         scheduler: &dyn AnyScheduler,
-        treaty: &dyn Treaty,
+        api: &dyn SchedulerApi,
         question: &str,
         arguments: &str,
     ) -> Result<String, String> {
@@ -169,10 +166,10 @@ impl Seat {
             }
             "query" => {
                 let about: AboutVerb = serde_json::from_str(arguments).map_err(unreadable)?;
-                let read = Reads::new(treaty);
+                let read = Reads::new(api);
                 scheduler.query(&self.cluster, read, &about)?
             }
-            // The kernel goes by these words.
+            // The kernel matches this message.
             _ => return Err("unknown question".to_owned()),
         };
         Ok(answer.to_string())
@@ -181,19 +178,19 @@ impl Seat {
     fn turn(
         &mut self,
         scheduler: &mut dyn AnyScheduler,
-        treaty: &dyn Treaty,
+        api: &dyn SchedulerApi,
         now: u64,
         seed: u64,
         number: u64,
     ) -> Result<(), String> {
-        self.read_rows(treaty)?;
+        self.read_rows(api)?;
         let mut offers = Vec::new();
         for page in 0.. {
-            let rows = treaty.offers(page);
+            let rows = api.offers(page);
             if rows.offer.is_empty() {
                 break;
             }
-            let demands = treaty.offer_demands(page);
+            let demands = api.offer_demands(page);
             offers.reserve(rows.offer.len());
             for row in 0..rows.offer.len() {
                 offers.push(columns::offer(&rows, &demands, row)?);
@@ -201,27 +198,27 @@ impl Seat {
         }
         let mut refusals = Vec::new();
         for page in 0.. {
-            let rows = treaty.refusals(page);
+            let rows = api.refusals(page);
             if rows.subject.is_empty() {
                 break;
             }
-            let details = treaty.refusal_details(page);
+            let details = api.refusal_details(page);
             for row in 0..rows.subject.len() {
                 refusals.push(columns::refusal(&rows, &details, row)?);
             }
         }
         let mut calls = Vec::new();
         for page in 0.. {
-            let rows = treaty.calls(page);
+            let rows = api.calls(page);
             if rows.call.is_empty() {
                 break;
             }
-            calls.extend(columns::calls(rows, |call| treaty.call_arguments(call)));
+            calls.extend(columns::calls(rows, |call| api.call_arguments(call)));
         }
         let draft = Draft::default();
-        let mut turn = Turn::new(treaty, &draft, now, seed, number, offers, refusals);
+        let mut turn = Turn::new(api, &draft, now, seed, number, offers, refusals);
         for page in 0.. {
-            let rows = treaty.messages(page);
+            let rows = api.messages(page);
             if rows.task.is_empty() {
                 break;
             }
@@ -236,19 +233,19 @@ impl Seat {
         }
         turn.groups_of_calls = turn.groups;
         scheduler.turn(&self.cluster, &mut turn)?;
-        turn.flush(&mut self.stated)?;
+        turn.flush(&mut self.demand_sync)?;
         self.cluster.settle();
         Ok(())
     }
 
-    fn read_rows(&mut self, treaty: &dyn Treaty) -> Result<(), String> {
+    fn read_rows(&mut self, api: &dyn SchedulerApi) -> Result<(), String> {
         for page in 0.. {
-            let rows = treaty.agents(page);
+            let rows = api.agents(page);
             if rows.agent.is_empty() {
                 break;
             }
-            let names = treaty.resource_names().into_iter().zip(0..);
-            let others = names.map(|(name, place)| (name, treaty.agent_resource(page, place)));
+            let names = api.resource_names().into_iter().zip(0..);
+            let others = names.map(|(name, place)| (name, api.agent_resource(page, place)));
             let others: Vec<_> = others.collect();
             for row in 0..rows.agent.len() {
                 let agent = columns::agent(&rows, &others, row)?;
@@ -256,23 +253,22 @@ impl Seat {
             }
         }
         for page in 0.. {
-            let rows = treaty.workloads(page);
+            let rows = api.workloads(page);
             if rows.id.is_empty() {
                 break;
             }
             for row in 0..rows.id.len() {
                 let row = columns::workload(&rows, row)?;
                 let id = row.id;
-                self.cluster
-                    .put_workload(row, || Reads::new(treaty).name(id));
+                self.cluster.put_workload(row, || Reads::new(api).name(id));
             }
         }
         for page in 0.. {
-            let rows = treaty.tasks(page);
+            let rows = api.tasks(page);
             if rows.id.is_empty() {
                 break;
             }
-            let deadlines = treaty.task_deadlines(page);
+            let deadlines = api.task_deadlines(page);
             for row in 0..rows.id.len() {
                 let (task, is_gone) = columns::task(&rows, &deadlines, row)?;
                 self.cluster.put_task(task, is_gone);

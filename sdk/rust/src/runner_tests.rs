@@ -6,8 +6,8 @@ use crate::rows::{Agent, AgentState, Check, Message, Supply, Task, TaskState, Wo
 use crate::testing::{Asked, Stage, TurnBytes};
 use crate::turn::{Demand, KillReason, Level, Placement, Together};
 
-/// Demands one task of every workload, ends every task in slot 13, says to tasks what they say, and
-/// fails where a workload is called 666.
+/// Demands one task per workload, kills every task in slot 13, echoes messages, and fails on
+/// workload 666.
 #[derive(Debug, Default)]
 struct Simple {
     seen: Vec<u64>,
@@ -261,7 +261,7 @@ fn demand_says_what_else_is_asked_of_agents_and_tasks_however_it_is_stated() {
     let both = [(1, None, 8, None, false), (77, Some(2), 0, Some(3), true)];
     stage.workloads = vec![workload(1), workload(77)];
     assert_eq!(said(turn(&mut runner, &mut stage)), both);
-    // Of a demand as large as this, only what has changed is sent.
+    // For a demand this large, only the changes are sent.
     stage.workloads = (100..=300).map(workload).collect();
     turn(&mut runner, &mut stage);
     stage.workloads = [1, 77]
@@ -423,7 +423,7 @@ fn a_question_is_answered_in_json_and_one_that_cannot_be_read_or_is_not_known_sa
     let ask = |question, arguments| runner.ask(&stage, question, arguments);
     let answer = ask("describe", "{}").unwrap();
     assert_eq!(answer, r#"{"kinds":[],"name":"simple","version":"1"}"#);
-    // A later kernel may say more than this SDK knows.
+    // A later kernel may send fields that this SDK does not know.
     let about = r#"{"kind":"Simple","spec":{},"since":7}"#;
     assert_eq!(ask("validate", about).unwrap(), r#"{"problems":[]}"#);
     let answer = ask("query", r#"{"verb":"count","arguments":[1]}"#).unwrap();
@@ -454,7 +454,7 @@ fn a_demand_larger_than_a_turn_is_stated_in_parts() {
         }
     }
     assert_eq!(sizes, [Some(150), Some(300), Some(400)]);
-    // What changes later is all that is sent.
+    // Later, only the changes are sent.
     stage.workloads = vec![Workload {
         is_gone: true,
         ..workload(7)
@@ -462,13 +462,13 @@ fn a_demand_larger_than_a_turn_is_stated_in_parts() {
     turn(&mut runner, &mut stage);
     let asked = turn(&mut runner, &mut stage);
     assert_eq!(asked.demand.map(|rows| rows.len()), Some(399));
-    // Rows cost less where none of those that are left starts together.
+    // Rows are smaller if none of the remaining ones is a gang.
     stage.workloads = (1001..=1400).map(workload).collect();
     let asked = turn(&mut runner, &mut stage);
     assert_eq!(asked.demand.map(|rows| rows.len()), Some(399 + 192));
 }
 
-/// Writes as many notes as it has room for.
+/// Writes as many notes as the budget allows.
 #[derive(Debug, Default)]
 struct Talker;
 
@@ -485,7 +485,7 @@ impl Scheduler for Talker {
     }
 }
 
-/// Writes down what it starts, alone or together, and never looks at the room.
+/// Records its launches, alone or in groups, and never checks the budget.
 #[derive(Debug, Default)]
 struct Flood;
 

@@ -1,5 +1,5 @@
-//! The schema of a kind: the contract with people. Unknown fields are refused everywhere, and what
-//! a task template may say is named, not copied.
+//! The schema of a kind. Unknown fields are rejected everywhere, and the fields of a task template
+//! are referenced instead of copied.
 
 use schemars::JsonSchema;
 use schemars::generate::SchemaSettings;
@@ -7,8 +7,8 @@ use serde_json::{Map, Value, json};
 
 pub(crate) const TEMPLATE: &str = "urn:kelson:template";
 
-/// The schema of a specification that is a task template, as `wit/schemas/template.json` has it,
-/// with the `properties` that the kind adds. What they say of a field of the template goes over it.
+/// The schema of a specification that is a task template (`wit/schemas/template.json`), with the
+/// `properties` that the kind adds. These override the template's fields of the same name.
 pub fn template(properties: Value) -> Value {
     json!({
         "$schema": "https://json-schema.org/draft/2020-12/schema",
@@ -18,7 +18,7 @@ pub fn template(properties: Value) -> Value {
     })
 }
 
-/// The schema of a type, with its doc comments as the sentences for editors.
+/// The schema of a type, with its doc comments as descriptions.
 pub(crate) fn of<T: JsonSchema>() -> Value {
     let settings = SchemaSettings::draft2020_12().with(|it| it.inline_subschemas = true);
     let mut schema = settings.into_generator().into_root_schema_for::<T>();
@@ -52,8 +52,8 @@ pub(crate) fn list_templates(schema: &mut Value, field: &str) {
     }
 }
 
-/// Says what serde would take as people write it: nothing is null, names are a list, and a mapping
-/// has no fields but its own.
+/// Simplifies the derived schema to what manifests contain: no nulls, names as an enumeration, and
+/// no additional properties.
 fn plain(schema: &mut Map<String, Value>) {
     let is_null =
         |it: &Value| it.is_null() || it == "null" || it.get("type") == Some(&json!("null"));
@@ -109,7 +109,7 @@ fn plain(schema: &mut Map<String, Value>) {
     }
 }
 
-/// The names that are chosen among, where all choices are names.
+/// The alternatives, if all of them are names.
 fn names(choices: &Value) -> Option<Value> {
     let mut names = Vec::new();
     for choice in choices.as_array()? {

@@ -1,5 +1,5 @@
-//! Keeps a task running in each of some slots: restarts with pauses, rolls new versions out, moves
-//! tasks off agents that are drained, and says how that goes.
+//! Keeps one task running in each of a set of slots: restarts with backoff, rolls out new versions,
+//! moves tasks off draining agents, and reports the status.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
@@ -9,11 +9,11 @@ use serde::{Deserialize, Serialize};
 
 use crate::amount::Amount;
 use crate::backoff::{Backoff, is_forgiven};
-use crate::calm::Calm;
 use crate::lane::Lane;
 use crate::quantity::Span;
 use crate::rows::{Task, TaskState};
 use crate::rules::{BySlot, Leeway};
+use crate::settled_slots::SettledSlots;
 use crate::starts::Start;
 use crate::successors::{Fit, Successors};
 use crate::turn::{Health, KillReason, Rollout, Status};
@@ -51,10 +51,10 @@ impl Default for Rolling {
 /// minimum healthy time.
 #[derive(Debug, Clone)]
 pub struct Slots {
-    /// In order, each with whether anything is done about it now.
+    /// In order, each with whether it can be acted on now.
     wanted: Rc<[(Start, bool)]>,
     is_per_agent: bool,
-    /// Whether they follow from the agents alone.
+    /// Whether they depend only on the agents.
     is_lasting: bool,
     backoff: Backoff,
     rolling: Rolling,
@@ -63,12 +63,12 @@ pub struct Slots {
 /// What one slot holds.
 #[derive(Default)]
 struct Held<'a> {
-    /// A task that is as it should be, and one that is to be replaced.
+    /// An up-to-date task, and one that must be replaced.
     fresh: Option<&'a Task>,
     stale: Option<&'a Task>,
     is_ending: bool,
-    /// The youngest task that has ended, where it ran the version that is wanted; or the live task
-    /// while it keeps restarting in place.
+    /// The newest terminated task, if it ran the wanted version; or the live task while it keeps
+    /// restarting in place.
     last_try: Option<&'a Task>,
     is_proved: bool,
     is_stale_working: bool,
@@ -76,13 +76,13 @@ struct Held<'a> {
 }
 
 impl Held<'_> {
-    /// Whether it counts against what may be away. A slot that never had room does not.
+    /// Whether it counts as unavailable. A slot that was never placed does not.
     fn is_away(&self) -> bool {
         self.has_tasks && !self.is_proved && !self.is_stale_working
     }
 }
 
-/// How the slots do.
+/// The counts for the status.
 #[derive(Default)]
 struct Tally<'a> {
     open: usize,
@@ -90,27 +90,26 @@ struct Tally<'a> {
     stale: usize,
     waiting: usize,
     failing: Option<&'a Task>,
-    /// The first slot that counts as away.
+    /// The first unavailable slot.
     away: Option<u32>,
     /// The first slot whose successor cannot be placed.
     blocked: Option<u32>,
 }
 
 impl Slots {
-    /// The slots 0 to `count` - 1, on whichever agents. A turn's fuel is enough for 20,000.
+    /// The slots 0 to `count` - 1, on any agents. A turn's fuel is enough for 20,000.
     pub fn count(count: u32) -> Self {
         Self::of((0..count).map(|slot| (slot.into(), true)).collect())
     }
 
-    /// A slot on each agent that suits the workload, whose kind says
-    /// [`IS_PER_AGENT`](crate::Spec::IS_PER_AGENT). It has the agent's number, where that is a
-    /// million at the most.
+    /// A slot on each eligible agent, for a kind with [`IS_PER_AGENT`](crate::Spec::IS_PER_AGENT).
+    /// The slot has the agent's number, if that is at most a million.
     pub fn per_agent(work: &Work<'_, '_>) -> Self {
-        if let Some(calm) = &work.calm {
+        if let Some(settled) = &work.settled {
             return Self {
                 is_per_agent: true,
                 is_lasting: true,
-                ..Self::of(Rc::clone(&calm.wanted))
+                ..Self::of(Rc::clone(&settled.wanted))
             };
         }
         let agents = work.turn.read.suitable(work.row.id, work.row.generation);
@@ -157,20 +156,20 @@ impl Slots {
         }
     }
 
-    /// With these pauses before a slot is tried again.
+    /// Sets the delays before a slot is retried.
     #[must_use]
     pub fn backoff(self, backoff: Backoff) -> Self {
         Self { backoff, ..self }
     }
 
-    /// With this pace of a rollout. A version that does not work stops it, with as many tasks away
-    /// as may be.
+    /// Sets the rollout strategy. A version that does not work halts the rollout once the maximum
+    /// number of tasks is unavailable.
     #[must_use]
     pub fn rolling(self, rolling: Rolling) -> Self {
         Self { rolling, ..self }
     }
 
-    /// With tasks that count once they have been healthy for so long.
+    /// Sets how long a task must be healthy to count as available.
     #[must_use]
     pub fn healthy_after(mut self, span: Span) -> Self {
         self.rolling.min_healthy_time = span;
@@ -183,13 +182,13 @@ impl Slots {
         self
     }
 
-    /// Does what is to be done now, ends the tasks of all other slots, and says the status. Each
-    /// of its operations stands alone: one that is refused holds up no other.
+    /// Reconciles these slots, stops the tasks of all others, and sets the status. Its operations
+    /// are independent, so a refused one blocks no other.
     pub fn keep(&self, work: &mut Work<'_, '_>) {
         let group = work.turn.set_group(0);
         work.memo.has_slots = true;
         work.spend(self.wanted.len().saturating_sub(work.tasks.len()));
-        let (mut calm, due) = self.calm(work);
+        let (mut settled, due) = self.settled(work);
         let (mut wanted, mut tasks) = (Rc::clone(&self.wanted), Rc::clone(&work.tasks));
         if let Some(due) = due {
             let place = |slot| wanted.binary_search_by_key(slot, |(it, _)| it.slot).ok();
@@ -203,58 +202,58 @@ impl Slots {
                 .copied()
                 .collect();
         }
-        let (queued, busy, is_held) = self.look(&wanted, &tasks, &calm, work);
+        let (queued, busy, is_held) = self.reconcile(&wanted, &tasks, &settled, work);
         if is_held && wanted.len() < self.wanted.len() {
             // A slot further down the queue may have capacity.
             work.wake_at(work.turn.now);
         }
         if self.is_lasting && !is_held {
-            // A whole set is built faster than it is added to.
-            match calm.queued.is_empty() {
-                true => calm.queued = BTreeSet::from_iter(queued),
-                false => calm.queued.extend(queued),
+            // Building a set is faster than extending it.
+            match settled.queued.is_empty() {
+                true => settled.queued = BTreeSet::from_iter(queued),
+                false => settled.queued.extend(queued),
             }
-            calm.busy = BTreeSet::from_iter(busy);
-            work.calm = Some(calm);
+            settled.busy = BTreeSet::from_iter(busy);
+            work.settled = Some(settled);
         }
         work.turn.set_group(group);
     }
 
-    /// What is known of slots that need no look, and those that need one, unless all do.
-    fn calm(&self, work: &mut Work<'_, '_>) -> (Calm, Option<BTreeSet<u32>>) {
+    /// The cache of settled slots, and the slots to check; `None` for all.
+    fn settled(&self, work: &mut Work<'_, '_>) -> (SettledSlots, Option<BTreeSet<u32>>) {
         let terms = (work.row.template_id, self.rolling);
         let Leeway { away, surge } = self.leeway(work);
         let next = usize::try_from(away.saturating_add(surge)).unwrap_or(usize::MAX);
-        if let Some(mut calm) = work.calm.take()
-            && calm.terms == terms
-            && Rc::ptr_eq(&calm.wanted, &self.wanted)
-            && let Some(due) = calm.take_due(next)
+        if let Some(mut settled) = work.settled.take()
+            && settled.terms == terms
+            && Rc::ptr_eq(&settled.wanted, &self.wanted)
+            && let Some(due) = settled.take_due(next)
         {
-            return (calm, Some(due));
+            return (settled, Some(due));
         }
-        let calm = Calm {
+        let settled = SettledSlots {
             wanted: Rc::clone(&self.wanted),
             terms,
             open: self.wanted.iter().filter(|(_, is_open)| *is_open).count(),
             queued: BTreeSet::new(),
             busy: BTreeSet::new(),
         };
-        (calm, None)
+        (settled, None)
     }
 
-    /// Looks after these slots and tasks; all others are calm. Gives the slots among them that are
-    /// queued, those that are busy, and whether a successor cannot be placed.
-    fn look(
+    /// Reconciles these slots and tasks; all others are settled. Returns the queued slots, the busy
+    /// ones, and whether a successor cannot be placed.
+    fn reconcile(
         &self,
         wanted: &[(Start, bool)],
         tasks: &[&Task],
-        calm: &Calm,
+        settled: &SettledSlots,
         work: &mut Work<'_, '_>,
     ) -> (Vec<u32>, Vec<u32>, bool) {
         let (mut queued, mut busy) = (Vec::new(), Vec::new());
         let mut slots = BySlot(tasks);
         let mut open = Vec::with_capacity(wanted.len());
-        // They count as away: it may be the new version that has cut their agents off.
+        // They count as unavailable, since the new version may have cut their agents off.
         let mut silent = Vec::new();
         let slot_of = |tasks: &[&Task]| tasks.first().map(|task| task.slot);
         for (start, is_open) in wanted {
@@ -264,7 +263,7 @@ impl Slots {
             }
             let own = slots.next_at(start.slot);
             if *is_open {
-                let held = self.weed(*start, own, work);
+                let held = self.remove_surplus(*start, own, work);
                 match own {
                     [_] if held.is_proved && held.last_try.is_none() => {}
                     [_] if held.is_stale_working => queued.push(start.slot),
@@ -289,9 +288,11 @@ impl Slots {
         let (starts, blocked) = self.roll(&open, silent.len(), work);
         let mut tally = Tally {
             blocked,
-            open: calm.open,
-            proved: calm.open.saturating_sub(open.len() + calm.queued.len()),
-            stale: calm.queued.len(),
+            open: settled.open,
+            proved: settled
+                .open
+                .saturating_sub(open.len() + settled.queued.len()),
+            stale: settled.queued.len(),
             away: silent.first().map(|task| task.slot),
             waiting: work.start(work.row.generation, &starts).slots.len(),
             ..Tally::default()
@@ -308,8 +309,13 @@ impl Slots {
         (queued, busy, blocked.is_some())
     }
 
-    /// Ends what no slot may hold, and forgets what nobody needs to see.
-    fn weed<'a>(&self, start: Start, tasks: &[&'a Task], work: &mut Work<'_, '_>) -> Held<'a> {
+    /// Stops surplus tasks, and forgets terminated ones that are no longer needed.
+    fn remove_surplus<'a>(
+        &self,
+        start: Start,
+        tasks: &[&'a Task],
+        work: &mut Work<'_, '_>,
+    ) -> Held<'a> {
         let mut held = Held {
             has_tasks: !tasks.is_empty(),
             ..Held::default()
@@ -378,7 +384,7 @@ impl Slots {
         }
     }
 
-    /// Ends the tasks that may be replaced now; gives the slots that are to start one, and the
+    /// Stops the tasks that may be replaced now. Returns the slots that need a new one, and the
     /// first whose successor cannot be placed.
     fn roll(
         &self,
@@ -419,7 +425,7 @@ impl Slots {
             is_pending |= may_stop;
             may_stop
         };
-        // A task that restarts in place is not given up for a version that has yet to work.
+        // A task that restarts in place is not replaced by a version that has not worked yet.
         let is_on_trial = open
             .iter()
             .any(|(_, it)| !it.is_proved && it.fresh.or(it.last_try).is_some());

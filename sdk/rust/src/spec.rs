@@ -1,4 +1,4 @@
-//! A kind as a struct: what its manifests say, and what is to be done about one.
+//! A kind as a struct: the fields of its manifests, and how it is reconciled.
 
 use schemars::JsonSchema;
 use serde::de::DeserializeOwned;
@@ -8,108 +8,106 @@ use serde_path_to_error::{Error, Segment};
 use crate::constraints::Rule;
 use crate::problem::{Field, Problem};
 use crate::rows::{Call, Message, Workload};
-use crate::treaty::Reads;
+use crate::scheduler_api::Reads;
 use crate::turn::Turn;
 use crate::work::Work;
 
 /// The specification of a kind, which has the name of the type.
 ///
-/// Its fields stand beside those of a task template (`run`, `resources`, `ports` and so on), which
-/// the type need not know. Schema, defaults and the sentences for editors come from its derives and
-/// doc comments; what cannot be read into it is told with file, line and column.
+/// Its fields are added to those of a task template, such as `run`, `resources` and `ports`, which
+/// the type need not declare. The schema, defaults and descriptions come from its derives and doc
+/// comments. A manifest that does not deserialize is rejected with file, line and column.
 pub trait Spec: DeserializeOwned + JsonSchema + 'static {
-    /// The field that says how many tasks are to run, for `kelson status`.
+    /// The field with the desired number of tasks, for `kelson status`.
     const COUNT: Option<&'static str> = None;
-    /// Whether it wants a task on each agent: it is looked at whenever agents change.
+    /// Whether it wants a task on each agent. It then gets a pass whenever agents change.
     const IS_PER_AGENT: bool = false;
     /// Whether agents restart its failed tasks in place, even without a control plane.
     const RESTARTS_IN_PLACE: bool = false;
     /// Whether manifests may have `autoscale`, which then sets the field [`Self::COUNT`].
     const AUTOSCALES: bool = false;
-    /// What holds for the tasks of each of its workloads, beside the constraints of the manifest.
-    /// Each of its [`Self::TEMPLATES`] gets them.
+    /// Constraints that are added to those of the manifest, for each of its [`Self::TEMPLATES`].
     const CONSTRAINTS: &'static [Rule] = &[];
-    /// The field that lists its task templates, where it has several and is none itself. Its items
+    /// The field that lists its task templates, if it has several and is not one itself. Its items
     /// have a flattened [`Listed`](crate::template::Listed); [`Work::start_listed`] starts them.
     const TEMPLATES: Option<&'static str> = None;
-    /// How many bytes one look may keep, where that is more than 2,048; 200 KiB at the most.
+    /// How many bytes one pass may store, if that is more than 2,048; at most 200 KiB.
     const KEPT_BYTES: u64 = 0;
-    /// Counts the forms that its kept values have had; raise it where they need [`Self::migrate`].
+    /// The format version of its stored values. Raise it when they need [`Self::migrate`].
     const KEPT_FORM: u32 = 0;
-    /// Ends the tasks of a removed workload in an order of its own; absent: the kernel ends all at
-    /// once. It is called in place of [`Self::tend`] until the last has ended, with what was kept,
-    /// which may be of an earlier form, and can start nothing. A manifest that comes back meanwhile
-    /// is the next generation of the same workload.
+    /// Stops the tasks of a removed workload in a custom order; without it, the kernel stops all
+    /// immediately. It replaces [`Self::tend`] until the last task has terminated, and can start
+    /// nothing. The stored values may have an earlier format. A manifest that returns meanwhile is
+    /// the next generation of the same workload.
     const REMOVAL: Option<fn(&mut Work<'_, '_>)> = None;
 
-    /// Says all that is wanted for one workload, whenever something about it has changed. What it
-    /// starts, ends, forgets and keeps becomes true together or not at all.
+    /// Reconciles one workload, whenever something about it has changed. Its launches, kills,
+    /// forgets and writes are committed all or none.
     ///
     /// # Errors
-    /// The workload is Degraded with this message; what was asked for until then holds.
+    /// The workload is Degraded with this message. The operations requested before the error
+    /// remain.
     fn tend(&self, work: &mut Work<'_, '_>) -> Result<(), String>;
 
-    /// What is wrong beyond the types of its fields; `whole` is all of the specification.
+    /// Validates more than the types of its fields. `whole` is the complete specification.
     fn problems(&self, _whole: &Value) -> Vec<Problem> {
         Vec::new()
     }
 
-    /// What cannot change from the specification `before`, so that `kelson plan` tells and the
-    /// commit is not accepted. It is not asked of every change: [`Self::tend`] has the last word.
+    /// Validates the change from `before`, so that `kelson plan` reports it and the commit is
+    /// rejected. It is not called for every change, so [`Self::tend`] must check too.
     fn problems_of_change(&self, _before: &Self) -> Vec<Problem> {
         Vec::new()
     }
 
-    /// The variables that it gives to tasks as it starts them, so that manifests may name them.
+    /// The variables that it sets for its tasks, which manifests may refer to.
     fn variables(&self) -> Vec<&str> {
         Vec::new()
     }
 
-    /// Those that it gives beside them to tasks of the template at this place of
-    /// [`Self::TEMPLATES`].
+    /// Further variables for the tasks of the template at this index of [`Self::TEMPLATES`].
     fn variables_of(&self, _template: usize) -> Vec<String> {
         Vec::new()
     }
 
-    /// Takes what one task has said, in its order. That is gone after this turn: keep what matters,
-    /// with one write. Where many tasks say much at once, the same may come again. What is kept
-    /// stays where an answer is refused, unless both are within [`Turn::together`] or more is asked
-    /// for, such as the end of a task: then all of it counts, or nothing.
+    /// Handles the messages of one task, in order. They are dropped after this turn, so store what
+    /// matters, in one write. Under a heavy load of messages, one may be delivered again. The write
+    /// remains if a reply is refused, unless both are within [`Turn::together`] or another
+    /// operation is requested, such as a kill. Then all of it is committed, or none.
     fn hear(_workload: u64, _turn: &mut Turn<'_>, _said: &[Message]) {}
 
-    /// Answers a verb that changes something of the workload that its argument `name` names. The
-    /// workload is looked at afterwards.
+    /// Handles a mutating command for the workload that its argument `name` names. A pass follows.
     ///
     /// # Errors
-    /// Says why nothing is done.
+    /// The command is rejected.
     fn call(&self, _row: &Workload, _turn: &mut Turn<'_>, call: &Call) -> Result<Value, String> {
         Err(format!("there is no verb '{}'", call.verb))
     }
 
-    /// Brings what is kept of a workload from an earlier form to [`Self::KEPT_FORM`]: once, before
-    /// anything else in a turn sees it. What it writes counts among [`Self::KEPT_BYTES`], and is
-    /// taken from [`Turn::bytes_left`] when it has ended.
+    /// Migrates a workload's stored values from an earlier format to [`Self::KEPT_FORM`], once,
+    /// before anything else in a turn reads them. Its writes count against [`Self::KEPT_BYTES`],
+    /// and are deducted from [`Turn::bytes_left`] when it returns.
     ///
     /// # Errors
-    /// The workload is Degraded with this message, and it is asked again at the next look. Nothing
-    /// that it has written is kept, and no task is ended, forgotten or told anything.
+    /// The workload is Degraded with this message, and the next pass tries again. Its writes are
+    /// discarded, and no task is killed, forgotten or sent a message.
     fn migrate(_workload: u64, _from: u32, _turn: &mut Turn<'_>) -> Result<(), String> {
         Ok(())
     }
 
-    /// Answers a verb that only reads, about the workload that its argument `name` names.
+    /// Handles a read-only command for the workload that its argument `name` names.
     ///
     /// # Errors
-    /// Says what is wrong with the question.
+    /// The query is invalid.
     fn query(&self, _row: &Workload, _read: Reads<'_>, verb: &str) -> Result<Value, String> {
         Err(format!("there is no verb '{verb}'"))
     }
 }
 
-/// Reads a specification into its type, for whoever takes [whole turns](crate::Scheduler).
+/// Deserializes a specification, for an implementation of [`Scheduler`](crate::Scheduler).
 ///
 /// # Errors
-/// Says which field cannot be read.
+/// A field cannot be read. The problem names it.
 pub fn read_spec<T: DeserializeOwned>(whole: &Value) -> Result<T, Problem> {
     serde_path_to_error::deserialize(whole).map_err(problem)
 }

@@ -1,7 +1,7 @@
-//! Holds the fields that a scheduler names against its schemas, where it runs natively.
+//! Checks the fields that a scheduler names against its schemas, in native builds only.
 //!
-//! The compiler cannot: manifests spell fields otherwise than structs, and those of a task template
-//! are in none. A component has nothing of this.
+//! The compiler cannot do that: manifests spell fields differently from structs, and no struct has
+//! those of the task template.
 
 use std::cell::RefCell;
 use std::collections::BTreeSet;
@@ -13,7 +13,7 @@ use crate::describe::Description;
 use crate::problem::Problem;
 use crate::template::list;
 
-/// Stands for what is in brackets: any number or key.
+/// Stands for any index or key in brackets.
 const ANY: &str = "*";
 
 static TEMPLATE: LazyLock<Value> = LazyLock::new(|| {
@@ -33,7 +33,7 @@ pub(crate) fn note(path: &'static str) {
     NAMED.with_borrow_mut(|named| named.insert(path));
 }
 
-/// Makes a call, which fails where it names a field that no part of any schema has.
+/// Makes a call, which fails if it names a field that no schema has.
 pub(crate) fn checked<T>(
     describe: fn() -> Description,
     call: impl FnOnce() -> Result<T, String>,
@@ -62,7 +62,7 @@ pub(crate) fn checked<T>(
     answer
 }
 
-/// Fails where a problem is at a field that its kind does not have.
+/// Fails if a problem refers to a field that its kind does not have.
 pub(crate) fn check_problems(
     described: &Description,
     kind: &str,
@@ -84,7 +84,7 @@ fn steps(path: &str) -> Vec<String> {
     path.split('/').skip(1).map(plain).collect()
 }
 
-/// A schema, and the others that speak of the same value.
+/// A schema, and the others that apply to the same value.
 fn sides(schema: &Value) -> Vec<&Value> {
     let choices = ["oneOf", "anyOf", "allOf"].map(|keyword| list(&schema[keyword]));
     let template = match schema["$ref"].as_str() {
@@ -102,7 +102,7 @@ fn sides(schema: &Value) -> Vec<&Value> {
     others.flat_map(sides).chain([schema]).collect()
 }
 
-/// The schemas of what a value has at a step.
+/// The schemas of a value's field or item.
 fn below<'a>(schema: &'a Value, step: &str) -> Vec<&'a Value> {
     let mut found = Vec::new();
     for side in sides(schema) {
@@ -120,7 +120,7 @@ fn below<'a>(schema: &'a Value, step: &str) -> Vec<&'a Value> {
     found
 }
 
-/// Whether these steps lead somewhere. Where a schema says nothing of what is within, any do.
+/// Whether the path exists. Any path exists below a schema that does not restrict its content.
 fn has(schema: &Value, steps: &[String]) -> bool {
     let Some((step, rest)) = steps.split_first() else {
         return true;
@@ -133,7 +133,7 @@ fn has(schema: &Value, steps: &[String]) -> bool {
         || below(schema, ANY).is_empty() && sides(schema).into_iter().all(may_hold)
 }
 
-/// The same from any part on that has the first step by name: a field may be one of an item.
+/// The same, starting from any part that has the first step, since a field may belong to an item.
 fn has_within(schema: &Value, steps: &[String]) -> bool {
     let names = |side: &Value| {
         steps

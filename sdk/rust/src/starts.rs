@@ -1,26 +1,26 @@
-//! From slots that want a task to launches and demand.
+//! Turns slots that need a task into launches and demand.
 
 use std::collections::BTreeMap;
 
+use crate::controller::RESERVED_BYTES;
 use crate::place::place;
 use crate::rows::Offer;
 use crate::template::Template;
-use crate::tending::WORDS;
 use crate::turn::{Demand, Placement, Together};
 use crate::work::{OPERATIONS, SPARE_OPERATIONS, Work, room};
 
-/// Bytes that the variables of one launch may count in a turn.
+/// The most bytes that the variables of one launch can count in a turn.
 pub(crate) const VARIABLES: u64 = 6 << 10;
 
-/// The demand of one workload, by generation, template and the only agent that will do.
+/// The demand of one workload, by generation, template and pinned agent.
 pub(crate) type Wanted = BTreeMap<(u64, u32, Option<u32>), Demand>;
 
 /// A slot that wants a task now.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Start {
-    /// Which.
+    /// The slot.
     pub slot: u32,
-    /// The only agent that will do; absent: any, or the one that has the slot's volumes.
+    /// The only eligible agent; absent for any, or for the one that has the slot's volumes.
     pub agent: Option<u32>,
 }
 
@@ -36,7 +36,7 @@ impl From<u32> for Start {
 pub struct Unmet {
     /// The slots that still wait.
     pub slots: Vec<u32>,
-    /// Whether something was offered, for these or others.
+    /// Whether there were offers, for these slots or others.
     pub had_offers: bool,
 }
 
@@ -53,14 +53,14 @@ struct Source {
 }
 
 impl Work<'_, '_> {
-    /// Has tasks of a generation started in these slots, the most urgent first: launches where
-    /// there are offers, and states demand for the others.
+    /// Starts tasks of a generation in these slots, the most urgent first. It launches those that
+    /// have an offer, and declares demand for the others.
     pub fn start(&mut self, generation: u64, starts: &[Start]) -> Unmet {
         self.start_with(generation, starts, &|_| Vec::new())
     }
 
-    /// The same, with variables that go over those of the template: 32 for a task, of 4,096 bytes
-    /// together.
+    /// The same, with variables that override the template's: at most 32 per task, of 4,096 bytes
+    /// in total.
     pub fn start_with(
         &mut self,
         generation: u64,
@@ -76,8 +76,8 @@ impl Work<'_, '_> {
         self.start_from(source, starts, variables)
     }
 
-    /// The same for one of the templates that a kind [lists](crate::Spec::TEMPLATES): `template`
-    /// is what stands at `place` of that list in this generation.
+    /// The same for one of the templates that a kind [lists](crate::Spec::TEMPLATES). `template` is
+    /// the one at index `place` of that list in this generation.
     pub fn start_listed(
         &mut self,
         generation: u64,
@@ -95,12 +95,12 @@ impl Work<'_, '_> {
         self.start_from(source, starts, variables)
     }
 
-    /// Has tasks started in all these slots, in one group, or in none; returns whether they were.
-    /// Room is held back for them [until](Together::until) a cluster time.
+    /// Starts tasks in all of these slots as a gang, or in none, and returns whether it did.
+    /// Capacity is reserved for them [until](Together::until) a cluster time.
     ///
-    /// They may take all of the turn, so a look calls this after all that it keeps, and only for
-    /// what [fits](Self::fit_together). They wait behind other tasks of the generation for which
-    /// the look has asked. It is not for templates with volumes.
+    /// They may use the whole turn, so call this after all writes, and only for slots that
+    /// [fit](Self::fit_together). They wait behind the other tasks of the generation that this pass
+    /// has requested. It does not support templates with volumes.
     pub fn start_together(
         &mut self,
         generation: u64,
@@ -123,19 +123,22 @@ impl Work<'_, '_> {
             row.together = Some(Together { min, until });
             return false;
         }
-        let (group, words) = (self.turn.group, std::mem::replace(&mut self.words, WORDS));
+        let (group, reserved) = (
+            self.turn.group,
+            std::mem::replace(&mut self.reserved, RESERVED_BYTES),
+        );
         if group == 0 {
             self.turn.begin_group();
         }
         let starts: Vec<Start> = slots.iter().copied().map(Start::from).collect();
         let unmet = self.start_with(generation, &starts, variables);
         self.turn.set_group(group);
-        self.words = words;
+        self.reserved = reserved;
         unmet.slots.is_empty()
     }
 
-    /// Whether the launches of these slots, with their variables, fit a turn that says little else.
-    /// Otherwise they never [start together](Self::start_together).
+    /// Whether the launches of these slots, with their variables, fit into an otherwise nearly
+    /// empty turn. If not, they never [start together](Self::start_together).
     pub fn fit_together(&self, slots: &[u32], variables: Variables<'_>) -> bool {
         let launches = self.turn.bytes_of_launches(slots.len());
         let bytes = launches.saturating_add(self.bytes_beside(slots, variables));
@@ -143,14 +146,14 @@ impl Work<'_, '_> {
         let allowed = self.turn.read.limit("operations").unwrap_or(u64::MAX);
         let allowed = allowed.saturating_sub(u64::from(SPARE_OPERATIONS));
         let allowed = usize::try_from(allowed).unwrap_or(usize::MAX);
-        slots.len() <= allowed.min(OPERATIONS) && bytes.saturating_add(WORDS) <= most
+        slots.len() <= allowed.min(OPERATIONS) && bytes.saturating_add(RESERVED_BYTES) <= most
     }
 
-    /// What a turn needs beside the launches of these slots: their variables, and what stays free.
+    /// The bytes that a turn needs besides these launches: their variables, and the reserve.
     fn bytes_beside(&self, slots: &[u32], variables: Variables<'_>) -> u64 {
         let all = slots.iter().flat_map(|slot| variables(*slot));
         let bytes = all.map(|(name, value)| self.turn.bytes_of_variable(name, &value));
-        bytes.fold(WORDS + VARIABLES, u64::saturating_add)
+        bytes.fold(RESERVED_BYTES + VARIABLES, u64::saturating_add)
     }
 
     fn start_from(&mut self, source: Source, starts: &[Start], variables: Variables<'_>) -> Unmet {
@@ -174,7 +177,7 @@ impl Work<'_, '_> {
             };
             slots.extend(run.iter().map(|start| start.slot));
         }
-        // An offer is taken for what it is, whichever instance has asked for it.
+        // An offer is used regardless of which instance declared its demand.
         let mut offers: BTreeMap<Option<u32>, Vec<Offer>> = BTreeMap::new();
         let only = Offer::demanded_agent;
         let sort = |offer: &Offer| (offer.generation, offer.template, only(offer));
@@ -204,7 +207,8 @@ impl Work<'_, '_> {
         unmet
     }
 
-    /// Launches the first slots, as far as offers and the turn have room; returns how many.
+    /// Launches the first slots, as far as the offers and the budget allow, and returns their
+    /// number.
     fn launch(
         &mut self,
         source: Source,
@@ -214,21 +218,21 @@ impl Work<'_, '_> {
         variables: Variables<'_>,
     ) -> usize {
         let mut load: BTreeMap<u32, u32> = BTreeMap::new();
-        // Where one agent alone will do, it does not matter what others have.
+        // For a pinned demand, the load of other agents does not matter.
         if agent.is_none() {
             for task in self.tasks.iter().filter(|task| task.is_live()) {
                 *load.entry(task.agent).or_default() += 1;
             }
         }
         let places = place(slots.len(), offers, &load, source.placement);
-        // For how many launches without variables the turn is known to have room.
+        // The number of launches without variables that are known to fit the budget.
         let (mut launched, mut left) = (0, 0);
         for (slot, place) in slots.iter().zip(places) {
             let variables = variables(*slot);
             if !variables.is_empty() {
-                left = room(self.turn, self.words + VARIABLES).min(1);
+                left = room(self.turn, self.reserved + VARIABLES).min(1);
             } else if left == 0 {
-                left = room(self.turn, self.words);
+                left = room(self.turn, self.reserved);
             }
             self.is_cut |= left == 0;
             let Some(offer) = offers.get_mut(place).filter(|_| !self.is_cut) else {

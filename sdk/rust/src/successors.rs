@@ -141,7 +141,7 @@ impl Successors {
     /// Returns the page with the first matching agent after `agent`, or an empty one.
     fn page(&mut self, work: &Work<'_, '_>, template: u32, agent: u32) -> &SuitableColumns {
         let read = |after| {
-            let api = work.turn.read.treaty;
+            let api = work.turn.read.api;
             api.suitable_agents(work.row.id, self.generation, template, after)
         };
         // The first read starts at the agent, which serves a single replacement with one call.

@@ -4,9 +4,9 @@
 //! in a `BTreeMap`, whose nodes also stay half empty then. Runs are grouped in pages, so that the
 //! cost of an insertion does not grow with the table.
 
-/// The most rows of a run: what a row that comes between others has to move.
+/// The most rows of a run, which an insertion may have to move.
 const RUN: usize = 32;
-/// The most runs of a page: what a new run has to move.
+/// The most runs of a page, which a new run may have to move.
 const PAGE: usize = 128;
 
 /// A row, which has its key in it.
@@ -47,14 +47,14 @@ impl<T: Keyed> Table<T> {
         self.pages.get_mut(at)?.get_mut(key)
     }
 
-    /// The rows from one key on and before another, in parts.
+    /// The rows from one key up to another, exclusive, in slices.
     pub(crate) fn between(&self, from: T::Key, to: T::Key) -> impl Iterator<Item = &[T]> + Clone {
         let pages = self.pages.get(self.page_of(from)..=self.page_of(to));
         let pages = pages.unwrap_or_default().iter();
         pages.flat_map(move |page| page.between(from, to))
     }
 
-    /// Takes a row in place of that with its key. Returns whether there was none.
+    /// Inserts or replaces a row. Returns whether it is new.
     #[inline]
     pub(crate) fn put(&mut self, row: T) -> bool {
         let at = self.page_of(row.key());
@@ -100,7 +100,7 @@ impl<T: Keyed> Table<T> {
 struct Page<T> {
     /// None is empty.
     runs: Vec<Vec<T>>,
-    /// Behind the row that was put last. A guess, which may be nowhere.
+    /// A hint: the position after the last insertion. It may be invalid.
     next: Place,
 }
 
@@ -148,7 +148,7 @@ impl<T: Keyed> Page<T> {
         true
     }
 
-    /// Takes a row that needs a further run.
+    /// Inserts a row that needs a new run.
     #[cold]
     fn grow(&mut self, (run, at): Place, row: T) {
         let Some(rows) = self.runs.get_mut(run) else {
@@ -180,7 +180,7 @@ impl<T: Keyed> Page<T> {
         row
     }
 
-    /// Where a key is or belongs, if that is in the run of the last row and behind that.
+    /// The position for a key, if it is later in the run of the last insertion.
     #[inline]
     fn find_near(&self, key: T::Key) -> Option<Place> {
         let (run, mut at) = self.next;
@@ -197,7 +197,7 @@ impl<T: Keyed> Page<T> {
         Some((run, at))
     }
 
-    /// Where a key is or belongs.
+    /// The position for a key.
     fn find(&self, key: T::Key) -> Place {
         let is_before = |row: &T| row.key() < key;
         let run = self

@@ -1,4 +1,4 @@
-//! What a specification says of its tasks, as far as it matters to whoever starts them.
+//! The parts of a task template that matter for starting tasks.
 
 use serde::Deserialize;
 use serde_json::Value;
@@ -7,41 +7,42 @@ pub use crate::details::{Constraint, Details, Port};
 use crate::quantity::{Span, duration_ms};
 use crate::turn::Placement;
 
-/// How long an agent goes on without a word of the kernel, and how long it may take to kill what
-/// has not ended within its grace; in ms.
+/// An agent's lease, and the time to kill a task after its grace period; in ms.
 const LEASE: u64 = 10_000;
 const KILLING: u64 = 5000;
 
 /// What a scheduler needs to know of a task template. Fields that came later are left alone.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Template {
-    /// How its tasks are laid over agents. Which agents will do is the kernel's to know.
+    /// Whether its tasks are spread or packed. The kernel decides which agents are eligible.
     pub placement: Placement,
-    /// Whether its slots have volumes: a slot has one task at a time then, always on one agent.
+    /// Whether its slots have volumes. A slot then has one task at a time, always on the same
+    /// agent.
     pub has_volumes: bool,
-    /// Whether it asks for a port by its number: an agent has one such task at a time.
+    /// Whether it has a static port. An agent then runs one such task at a time.
     pub has_fixed_port: bool,
-    /// Whether the tasks of other workloads decide which agents suit it.
+    /// Whether the tasks of other workloads decide which agents are eligible.
     pub follows_others: bool,
-    /// What one task asks for, in messages: `0.5 cpus and 256Mi`.
+    /// What one task requests, for messages: `0.5 cpus and 256Mi`.
     pub shape: String,
 }
 
-/// One of the templates that a kind [lists](crate::Spec::TEMPLATES). It stands in the type of the
-/// items as a field with `#[serde(flatten)]` and `#[schemars(skip)]`.
+/// One of the templates that a kind [lists](crate::Spec::TEMPLATES). Put it in the items' type, as
+/// a field with `#[serde(flatten)]` and `#[schemars(skip)]`.
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
 #[serde(from = "Value")]
 pub struct Listed {
-    /// What is known of every template.
+    /// The parts that every template has.
     pub template: Template,
-    /// Names what a task is made from: where it is the same, a task need not be replaced. It is
-    /// not the number in [`Task::template_id`](crate::Task::template_id).
+    /// Identifies the template's content. A task with the same value need not be replaced. It
+    /// differs from [`Task::template_id`](crate::Task::template_id).
     pub content: u64,
     /// The names of its ports, as they are written.
     pub ports: Vec<String>,
     /// The names of its volumes, sorted.
     pub volumes: Vec<String>,
-    /// How long after its agent is unreachable a task has ended there; absent: it is not fenced.
+    /// How long after its agent becomes unreachable a task is certain to have stopped; absent if it
+    /// is not fenced.
     pub fenced_after: Option<Span>,
 }
 
@@ -57,7 +58,7 @@ impl From<Value> for Listed {
         volumes.sort();
         let is_fenced = text("/unreachable/tasks") == Some("fence");
         let grace = text("/stop/grace").and_then(duration_ms);
-        // Clocks of machines run at the same rate within a tenth.
+        // The clocks of nodes differ in rate by at most a tenth.
         let there = grace
             .filter(|_| is_fenced)
             .map(|it| it.saturating_add(LEASE));
@@ -95,7 +96,7 @@ fn content(mut spec: Value) -> u64 {
     spec.to_string().bytes().fold(0xcbf2_9ce4_8422_2325, mix)
 }
 
-/// Reads the template that a normalised specification is.
+/// Reads it from a normalized specification that is a task template.
 pub fn read(spec: &Value) -> Template {
     let (placement, resources) = (&spec["placement"], &spec["resources"]);
     let part = |name: &str| match &resources[name] {
@@ -140,7 +141,7 @@ pub fn read(spec: &Value) -> Template {
     }
 }
 
-/// The items of a list; none where it is absent.
+/// The items of a list; none if it is absent.
 pub(crate) fn list(value: &Value) -> &[Value] {
     value.as_array().map_or(&[], Vec::as_slice)
 }

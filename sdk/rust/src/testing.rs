@@ -1,5 +1,5 @@
-//! A stage for native tests: rows are put on it, a turn is taken, and what the scheduler asked for
-//! is carried out or looked at.
+//! A fake kernel for native tests: put rows on the stage, run a turn, and inspect the operations
+//! that the scheduler requested.
 
 mod limits;
 pub(crate) mod pages;
@@ -14,10 +14,10 @@ use crate::columns::{
     OfferDemandColumns, RefusalColumns, RefusalDetailColumns, ResourceColumns, SuitableColumns,
     TaskColumns, VolumeColumns, WorkloadColumns,
 };
+use crate::operation_columns::{DemandColumns, EnvironmentColumns, LaunchColumns, SizeColumns};
 use crate::rows::{Agent, Call, Endpoint, Message, Offer, Refusal, Task, Workload};
-use crate::treaty::Treaty;
+use crate::scheduler_api::SchedulerApi;
 use crate::turn::Together;
-use crate::wishes::{DemandColumns, EnvironmentColumns, LaunchColumns, SizeColumns};
 
 pub use self::limits::TurnBytes;
 use self::limits::{OPERATIONS, PRICES, STATE};
@@ -27,14 +27,14 @@ use self::pages::{
 };
 pub use self::rows::{cluster_with, working_task};
 
-/// One launch that was asked for.
+/// A requested launch.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Launched {
     /// The group.
     pub group: u32,
-    /// Whose.
+    /// The workload.
     pub workload: u64,
-    /// What it runs.
+    /// The generation.
     pub generation: u64,
     /// Which template.
     pub template: u32,
@@ -44,14 +44,14 @@ pub struct Launched {
     pub offer: u32,
     /// Variables for its task.
     pub environment: BTreeMap<String, String>,
-    /// What its task takes of resources of which that is less than the template says.
+    /// The resources of which the task takes less than its template requests.
     pub resources: BTreeMap<String, u64>,
 }
 
-/// One row of the stated demand.
+/// A row of the declared demand.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Stated {
-    /// How the treaty names it.
+    /// Its key in the scheduler API.
     pub key: u64,
     /// For which workload.
     pub workload: u64,
@@ -63,17 +63,17 @@ pub struct Stated {
     pub count: u32,
     /// 0 spread, 1 pack.
     pub placement: u32,
-    /// The only agent that will do.
+    /// The only eligible agent.
     pub agent: Option<u32>,
     /// Among how many agents the scheduler wants to choose.
     pub choices: u32,
-    /// Whether its tasks start together or not at all.
+    /// Present if its tasks are a gang.
     pub together: Option<Together>,
-    /// Whether nobody is to give way to its tasks.
+    /// Whether its tasks must not preempt others.
     pub spares_others: bool,
 }
 
-/// One status that was said.
+/// A reported status.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Said {
     /// About which workload.
@@ -90,7 +90,7 @@ pub struct Said {
     pub message: String,
 }
 
-/// Everything that was asked for in a turn.
+/// Everything that a turn requested.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Asked {
     /// Launches, in order.
@@ -105,7 +105,7 @@ pub struct Asked {
     pub good: Vec<(u64, u64)>,
     /// Workload and generation.
     pub quarantined: Vec<(u64, u64)>,
-    /// The whole demand as it is with what was stated, where something was.
+    /// The whole resulting demand, if the turn changed it.
     pub demand: Option<Vec<Stated>>,
     /// The earliest wake-up.
     pub wake_at: Option<u64>,
@@ -115,19 +115,18 @@ pub struct Asked {
     pub notes: Vec<(u64, String)>,
     /// Answers, by call.
     pub replies: Vec<(u64, Result<String, String>)>,
-    /// What was said to tasks, in order.
+    /// Messages to tasks, in order.
     pub sent: Vec<(u64, String)>,
     /// Lines of the log.
     pub log: Vec<(u32, String)>,
-    /// Whether more was said than a turn may. Then this is what the kernel takes of it, and the
-    /// next turn comes at once, of an instance that is made anew; where it is nothing, the turn is
-    /// void.
+    /// Whether the turn exceeded its limits. This is then the part that the kernel accepts, and a
+    /// new instance runs the next turn immediately. If that part is empty, the turn is aborted.
     pub is_full: bool,
 }
 
-/// What counts in a turn: rows that are kept together where their group is.
+/// An operation, which is committed together with its group.
 #[derive(Debug)]
-enum Wish {
+enum Operation {
     Launch(Launched),
     Kill(u64, u32),
     Forget(u64),
@@ -141,8 +140,8 @@ enum Wish {
     Pair(String, Option<Vec<u8>>),
 }
 
-impl Wish {
-    /// What it counts, by the kernel's rule.
+impl Operation {
+    /// Its size, by the kernel's rule.
     fn bytes(&self) -> u64 {
         let (row, texts) = match self {
             Self::Launch(_) => (Row::Launch, 0),
@@ -168,20 +167,20 @@ fn bytes_of(row: Row, texts: usize) -> u64 {
     u64::from(price).saturating_add(u64::try_from(texts).unwrap_or(u64::MAX))
 }
 
-/// What a turn has said so far, as the kernel counts it.
+/// A turn's operations so far, as the kernel counts them.
 #[derive(Debug, Default)]
 struct Noted {
-    wishes: Vec<(u32, Wish)>,
+    recorded: Vec<(u32, Operation)>,
     bytes: u64,
     operations: u32,
-    /// The groups of which something is noted, and those of which a part is not.
+    /// The groups that have a recorded operation, and those that have a dropped one.
     groups: BTreeSet<u32>,
     cut: BTreeSet<u32>,
     is_full: bool,
 }
 
 impl Noted {
-    /// Counts what is about to be noted; says whether it is.
+    /// Counts an operation against the limits, and returns whether it is recorded.
     fn takes(&mut self, group: u32, bytes: u64, operations: u32, most: u64) -> bool {
         let said = self.bytes.saturating_add(bytes);
         let asked = self.operations.saturating_add(operations);
@@ -197,21 +196,21 @@ impl Noted {
         false
     }
 
-    /// What counts of it: of a full turn no group of which a part is missing, and no state that was
-    /// written alone. Groups come by their numbers, as the kernel carries them out.
-    fn into_whole(mut self) -> impl Iterator<Item = Wish> {
-        self.wishes.sort_by_key(|(group, _)| *group);
+    /// The operations that are committed, ordered by group. A full turn loses each incomplete
+    /// group, and each write outside a group.
+    fn into_whole(mut self) -> impl Iterator<Item = Operation> {
+        self.recorded.sort_by_key(|(group, _)| *group);
         let (is_full, cut) = (self.is_full, self.cut);
-        let counts = move |(group, wish): &(u32, Wish)| {
-            let is_alone = *group == 0 && matches!(wish, Wish::Pair(..));
+        let counts = move |(group, operation): &(u32, Operation)| {
+            let is_alone = *group == 0 && matches!(operation, Operation::Pair(..));
             !(cut.contains(group) || is_full && is_alone)
         };
-        let wishes = self.wishes.into_iter().filter(counts);
-        wishes.map(|(_, wish)| wish)
+        let recorded = self.recorded.into_iter().filter(counts);
+        recorded.map(|(_, operation)| operation)
     }
 }
 
-/// The kernel's side of the treaty, in memory. Tables hold what the next call will see.
+/// The kernel's side of the scheduler API, in memory. The tables hold what the next call sees.
 #[derive(Debug, Default)]
 pub struct Stage {
     /// Rows of the next call.
@@ -224,9 +223,9 @@ pub struct Stage {
     pub offers: Vec<Offer>,
     /// Refusals of the next call.
     pub refusals: Vec<Refusal>,
-    /// What waits for an answer in the next call.
+    /// The pending calls of the next turn.
     pub calls: Vec<Call>,
-    /// What tasks have said before the next call.
+    /// The messages from tasks for the next turn.
     pub messages: Vec<Message>,
     /// Specifications by workload and generation.
     pub specs: BTreeMap<(u64, u64), String>,
@@ -234,13 +233,13 @@ pub struct Stage {
     pub names: BTreeMap<u64, String>,
     /// The slots that have volumes, by workload, each with the agent that has them.
     pub volumes: BTreeMap<u64, BTreeMap<u32, Option<u32>>>,
-    /// The agents that suit, each with whether it takes tasks now.
+    /// The eligible agents, each with whether it accepts tasks now.
     pub suitable: BTreeMap<u32, bool>,
     /// What is free of each gpu of an agent, in thousandths; their ids count from 0.
     pub gpus: BTreeMap<u32, Vec<u64>>,
     /// How tasks ended, by task.
     pub ends: BTreeMap<u64, String>,
-    /// The tasks to which nothing can be said: that is refused, and its group with it.
+    /// The tasks that can receive no message. Sending one is refused, with its group.
     pub deaf: BTreeSet<u64>,
     /// Where tasks can be reached.
     pub endpoints: Vec<Endpoint>,
@@ -248,9 +247,9 @@ pub struct Stage {
     pub config: String,
     /// Wall time of the next call, in ms since 1970.
     pub wall: u64,
-    /// Bytes that one turn may say; the kernel's limit unless it is changed.
+    /// The byte limit of a turn; the kernel's by default.
     pub turn_bytes: TurnBytes,
-    /// Bytes of the state that count as taken beside its pairs, so that a test can fill it.
+    /// Bytes of the state that count as used besides its entries, so that a test can fill it.
     pub ballast: u64,
     pairs: RefCell<BTreeMap<String, Vec<u8>>>,
     held: RefCell<BTreeMap<u64, Stated>>,
@@ -258,23 +257,22 @@ pub struct Stage {
     named: RefCell<BTreeMap<u64, u32>>,
     /// Among how many agents these rows want to choose, by their keys.
     choosing: RefCell<BTreeMap<u64, u32>>,
-    /// Of which of these rows the tasks start together.
+    /// The gangs among these rows.
     together: RefCell<BTreeMap<u64, Together>>,
-    /// To which of these rows nobody is to give way.
+    /// The rows that must not preempt.
     sparing: RefCell<BTreeSet<u64>>,
     asked: RefCell<Asked>,
     noted: RefCell<Noted>,
-    /// The variables that the next launches give, by their places.
+    /// The variables of the next launches, by their index.
     environments: RefCell<BTreeMap<u32, BTreeMap<String, String>>>,
-    /// What their tasks take, by the same places.
+    /// Their resources, by the same index.
     sizes: RefCell<BTreeMap<u32, BTreeMap<String, u64>>>,
-    /// What was said last of each workload: to say it again counts nothing.
+    /// The last status of each workload. Repeating it costs nothing.
     told: RefCell<BTreeMap<u64, Said>>,
 }
 
 impl Stage {
-    /// Takes what counts of what was asked for since the last call of this, which is one turn, and
-    /// clears the tables.
+    /// Ends a turn: returns its committed operations, and clears the tables.
     pub fn take(&mut self) -> Asked {
         self.workloads.clear();
         self.tasks.clear();
@@ -287,71 +285,71 @@ impl Stage {
         let noted = std::mem::take(self.noted.get_mut());
         asked.is_full = noted.is_full;
         let (pairs, told) = (self.pairs.get_mut(), self.told.get_mut());
-        for wish in noted.into_whole() {
-            match wish {
-                Wish::Launch(launch) => asked.launches.push(launch),
-                Wish::Kill(task, reason) => asked.kills.push((task, reason)),
-                Wish::Forget(task) => asked.forgets.push(task),
-                Wish::Status(said) => {
+        for operation in noted.into_whole() {
+            match operation {
+                Operation::Launch(launch) => asked.launches.push(launch),
+                Operation::Kill(task, reason) => asked.kills.push((task, reason)),
+                Operation::Forget(task) => asked.forgets.push(task),
+                Operation::Status(said) => {
                     told.insert(said.workload, said.clone());
                     asked.statuses.push(said);
                 }
-                Wish::Good(workload, generation) => asked.good.push((workload, generation)),
-                Wish::Quarantine(workload, generation, _) => {
+                Operation::Good(workload, generation) => asked.good.push((workload, generation)),
+                Operation::Quarantine(workload, generation, _) => {
                     asked.quarantined.push((workload, generation));
                 }
-                Wish::Note(workload, text) => asked.notes.push((workload, text)),
-                Wish::Reply(call, answer) => asked.replies.push((call, answer)),
-                Wish::Send(task, body) => asked.sent.push((task, body)),
-                Wish::Pair(key, Some(value)) => drop(pairs.insert(key, value)),
-                Wish::Pair(key, None) => drop(pairs.remove(&key)),
+                Operation::Note(workload, text) => asked.notes.push((workload, text)),
+                Operation::Reply(call, answer) => asked.replies.push((call, answer)),
+                Operation::Send(task, body) => asked.sent.push((task, body)),
+                Operation::Pair(key, Some(value)) => drop(pairs.insert(key, value)),
+                Operation::Pair(key, None) => drop(pairs.remove(&key)),
             }
         }
         asked
     }
 
-    /// One of the seat's own pairs, with what the turn has written.
+    /// An entry of the seat's state, including the turn's writes.
     pub fn pair(&self, key: &str) -> Option<Vec<u8>> {
         let noted = self.noted.borrow();
-        let mut writes = noted.wishes.iter().rev();
-        let written = writes.find_map(|(_, wish)| match wish {
-            Wish::Pair(own, value) if own == key => Some(value.clone()),
+        let mut writes = noted.recorded.iter().rev();
+        let written = writes.find_map(|(_, operation)| match operation {
+            Operation::Pair(own, value) if own == key => Some(value.clone()),
             _ => None,
         });
         written.unwrap_or_else(|| self.pairs.borrow().get(key).cloned())
     }
 
-    /// The keys of all pairs, with what the turn has written.
+    /// All keys of the state, including the turn's writes.
     fn keys(&self) -> BTreeSet<String> {
         let mut keys: BTreeSet<String> = self.pairs.borrow().keys().cloned().collect();
-        for (_, wish) in &self.noted.borrow().wishes {
-            match wish {
-                Wish::Pair(key, Some(_)) => drop(keys.insert(key.clone())),
-                Wish::Pair(key, None) => drop(keys.remove(key)),
+        for (_, operation) in &self.noted.borrow().recorded {
+            match operation {
+                Operation::Pair(key, Some(_)) => drop(keys.insert(key.clone())),
+                Operation::Pair(key, None) => drop(keys.remove(key)),
                 _ => {}
             }
         }
         keys
     }
 
-    fn note_wish(&self, group: u32, wish: Wish) {
+    fn record(&self, group: u32, operation: Operation) {
         let mut noted = self.noted.borrow_mut();
-        let operations = u32::from(!matches!(wish, Wish::Pair(..)));
-        if noted.takes(group, wish.bytes(), operations, self.turn_bytes.0) {
-            noted.wishes.push((group, wish));
+        let operations = u32::from(!matches!(operation, Operation::Pair(..)));
+        if noted.takes(group, operation.bytes(), operations, self.turn_bytes.0) {
+            noted.recorded.push((group, operation));
         }
     }
 }
 
 impl Stage {
-    /// The rows of these columns, with what was said of them before.
+    /// The rows of these columns, with the options that preceded them.
     fn rows_of(&self, columns: &DemandColumns) -> Vec<Stated> {
         let (mut agents, mut choices) = (self.named.take(), self.choosing.take());
         let (mut together, mut sparing) = (self.together.take(), self.sparing.take());
         let names = columns.key.iter().zip(&columns.workload);
         let what = columns.generation.iter().zip(&columns.template);
-        let wish = columns.count.iter().zip(&columns.placement);
-        let rows = names.zip(what).zip(wish);
+        let operation = columns.count.iter().zip(&columns.placement);
+        let rows = names.zip(what).zip(operation);
         rows.map(
             |(((key, workload), (generation, template)), (count, placement))| Stated {
                 key: *key,
@@ -369,7 +367,7 @@ impl Stage {
         .collect()
     }
 
-    /// States the rows that there is room for.
+    /// Records the rows that fit the budget.
     fn change_rows(&self, rows: impl IntoIterator<Item = Stated>) {
         let (mut held, mut noted) = (self.held.borrow_mut(), self.noted.borrow_mut());
         for row in rows {
@@ -384,7 +382,7 @@ impl Stage {
         self.asked.borrow_mut().demand = Some(held.values().copied().collect());
     }
 
-    /// States the whole demand; of one that is larger than what is left, the part that differs.
+    /// Replaces the whole demand, or only the rows that differ if it exceeds the budget.
     fn replace_rows(&self, rows: Vec<Stated>) {
         let bytes: u64 = rows.iter().map(Stated::bytes).sum();
         let held: BTreeMap<u64, Stated> = self.held.borrow().clone();
@@ -402,7 +400,7 @@ impl Stage {
 }
 
 impl Stated {
-    /// What it counts, by the kernel's rule.
+    /// Its size, by the kernel's rule.
     fn bytes(&self) -> u64 {
         let together = self.together.map_or(0, |_| bytes_of(Row::Write, 0));
         bytes_of(Row::Demand, 0).saturating_add(together)
@@ -413,7 +411,7 @@ fn page_of<T>(rows: &[T], page: u32) -> &[T] {
     if page == 0 { rows } else { &[] }
 }
 
-impl Treaty for Stage {
+impl SchedulerApi for Stage {
     fn workloads(&self, page: u32) -> WorkloadColumns {
         of_workloads(page_of(&self.workloads, page))
     }
@@ -530,7 +528,7 @@ impl Treaty for Stage {
                 environment: environments.remove(&row).unwrap_or_default(),
                 resources: sizes.remove(&row).unwrap_or_default(),
             };
-            self.note_wish(*group, Wish::Launch(launched));
+            self.record(*group, Operation::Launch(launched));
         }
     }
     fn launch_environment(&self, columns: &EnvironmentColumns) {
@@ -560,12 +558,12 @@ impl Treaty for Stage {
     }
     fn kill(&self, group: &[u32], task: &[u64], reason: &[u32]) {
         for ((group, task), reason) in group.iter().zip(task).zip(reason) {
-            self.note_wish(*group, Wish::Kill(*task, *reason));
+            self.record(*group, Operation::Kill(*task, *reason));
         }
     }
     fn forget(&self, group: &[u32], task: &[u64]) {
         for (group, task) in group.iter().zip(task) {
-            self.note_wish(*group, Wish::Forget(*task));
+            self.record(*group, Operation::Forget(*task));
         }
     }
     fn set_status(
@@ -587,24 +585,30 @@ impl Treaty for Stage {
             message: message.to_owned(),
         };
         if self.told.borrow().get(&workload) == Some(&said) {
-            self.noted.borrow_mut().wishes.push((0, Wish::Status(said)));
+            self.noted
+                .borrow_mut()
+                .recorded
+                .push((0, Operation::Status(said)));
         } else {
-            self.note_wish(group, Wish::Status(said));
+            self.record(group, Operation::Status(said));
         }
     }
     fn set_good_generation(&self, group: u32, workload: u64, generation: u64) {
-        self.note_wish(group, Wish::Good(workload, generation));
+        self.record(group, Operation::Good(workload, generation));
     }
     fn quarantine(&self, group: u32, workload: u64, generation: u64, reason: &str) {
-        self.note_wish(group, Wish::Quarantine(workload, generation, reason.len()));
+        self.record(
+            group,
+            Operation::Quarantine(workload, generation, reason.len()),
+        );
     }
     fn reply(&self, group: u32, call: u64, answer: Result<&str, &str>) {
         let answer = answer.map(str::to_owned).map_err(str::to_owned);
-        self.note_wish(group, Wish::Reply(call, answer));
+        self.record(group, Operation::Reply(call, answer));
     }
     fn send(&self, group: u32, task: u64, body: &str) {
         if !self.deaf.contains(&task) {
-            self.note_wish(group, Wish::Send(task, body.to_owned()));
+            self.record(group, Operation::Send(task, body.to_owned()));
         } else if group != 0 {
             self.noted.borrow_mut().cut.insert(group);
         }
@@ -662,16 +666,16 @@ impl Treaty for Stage {
         asked.wake_at_wall = Some(asked.wake_at_wall.map_or(at, |earlier| earlier.min(at)));
     }
     fn note(&self, workload: u64, text: &str) {
-        self.note_wish(0, Wish::Note(workload, text.to_owned()));
+        self.record(0, Operation::Note(workload, text.to_owned()));
     }
     fn get(&self, key: &str) -> Option<Vec<u8>> {
         self.pair(key)
     }
     fn set(&self, group: u32, key: &str, value: &[u8]) {
-        self.note_wish(group, Wish::Pair(key.to_owned(), Some(value.to_vec())));
+        self.record(group, Operation::Pair(key.to_owned(), Some(value.to_vec())));
     }
     fn delete(&self, group: u32, key: &str) {
-        self.note_wish(group, Wish::Pair(key.to_owned(), None));
+        self.record(group, Operation::Pair(key.to_owned(), None));
     }
     fn state_left(&self) -> u64 {
         let size = |key: &String| key.len() + self.pair(key).map_or(0, |value| value.len());

@@ -1,17 +1,17 @@
-//! One turn: what is offered, and the buffer of what the scheduler wants of it.
+//! One turn: its offers, and the buffer of the scheduler's operations.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde_json::Value;
 
 use crate::budget::{Budget, Row};
+use crate::demand_sync::DemandSync;
 use crate::draft::Draft;
+use crate::operation_columns::{EnvironmentColumns, LaunchColumns, SizeColumns};
 use crate::rows::{Message, Offer, Refusal, Workload};
-use crate::stated::Stated;
-use crate::treaty::{Reads, Treaty};
-use crate::wishes::{EnvironmentColumns, LaunchColumns, SizeColumns};
+use crate::scheduler_api::{Reads, SchedulerApi};
 
-/// Why a task is ended.
+/// Why a task is stopped.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum KillReason {
     /// By a newer generation.
@@ -24,23 +24,23 @@ pub enum KillReason {
     Unhealthy,
 }
 
-/// How a workload does.
+/// The health of a workload.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Health {
-    /// All that is wanted runs and works.
+    /// All desired tasks run and are healthy.
     Healthy,
-    /// On the way.
+    /// A change is in progress.
     Progressing,
-    /// Something is wrong that may not mend itself.
+    /// It has a failure that may need intervention.
     Degraded,
-    /// A person holds it.
+    /// A user has suspended it.
     Suspended,
 }
 
-/// Where a rollout stands.
+/// The state of a rollout.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Rollout {
-    /// On the way.
+    /// In progress.
     Progressing,
     /// The newest generation runs.
     Complete,
@@ -50,16 +50,16 @@ pub enum Rollout {
     Paused,
 }
 
-/// What a scheduler says about a workload.
+/// The status of a workload, as its scheduler reports it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Status {
     /// The generation that it is about.
     pub generation: u64,
-    /// How it does.
+    /// Its health.
     pub health: Health,
-    /// Where its rollout stands.
+    /// The state of its rollout.
     pub rollout: Rollout,
-    /// One word, `RolledBack`; empty where all is well.
+    /// One word, such as `RolledBack`; empty if there is no problem.
     pub reason: String,
     /// One sentence for people.
     pub message: String,
@@ -75,8 +75,8 @@ pub enum Placement {
     Pack,
 }
 
-/// Offers are wanted for `count` tasks of a workload's template. A seat has one such row for each
-/// workload, generation, template and `agent`.
+/// A request for offers for `count` tasks of a workload's template. A seat has one such row for
+/// each workload, generation, template and `agent`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Demand {
     /// For which workload.
@@ -91,19 +91,20 @@ pub struct Demand {
     pub placement: Placement,
     /// Higher first within the seat.
     pub priority: i32,
-    /// The only agent that will do; absent: any.
+    /// The only eligible agent; absent for any.
     pub agent: Option<u32>,
-    /// On how many agents there is to be room, 64 at the most, so that the scheduler can choose; 0:
-    /// on no more than its tasks need, as for those that start together.
+    /// The number of agents, at most 64, on which to offer capacity so that the scheduler can
+    /// choose. With 0, and for a gang, only as many as its tasks need.
     pub choices: u32,
-    /// Whether its tasks start together or not at all; absent: each starts when it has a place.
+    /// Present if its tasks are a gang. Otherwise each starts when it has an offer.
     pub together: Option<Together>,
-    /// Whether nobody is to give way to its tasks, though their priority is higher.
+    /// Whether its tasks must not preempt others, despite a higher priority.
     pub spares_others: bool,
 }
 
 impl Demand {
-    /// For so many tasks of the first template of a workload's newest generation, anywhere.
+    /// Demand for `count` tasks of the first template of a workload's newest generation, on any
+    /// agent.
     pub fn of(workload: &Workload, count: u32) -> Self {
         Self {
             workload: workload.id,
@@ -120,26 +121,27 @@ impl Demand {
     }
 }
 
-/// Tasks that start together or not at all: offers for them come in one turn, for as many as must,
-/// or there are none. [`Turn::together`] launches them so.
+/// Gang scheduling: one turn has offers for all required tasks, or for none. [`Turn::together`]
+/// launches them atomically.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Together {
-    /// How many must have a place at once, 2,000 at the most; where fewer are wanted, all.
+    /// How many must be placed together, at most 2,000; all, if fewer are requested.
     pub min: u32,
-    /// Until which cluster time (ms) the kernel may hold room back for them; 0: not at all.
+    /// The cluster time (ms) until which the kernel may reserve capacity for them; 0 for no
+    /// reservation.
     pub until: u64,
 }
 
-/// How much a line of the log matters.
+/// The level of a log line.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Level {
     /// For the author.
     Debug,
-    /// Worth knowing.
+    /// Information.
     Info,
-    /// Worth a look.
+    /// A warning.
     Warn,
-    /// Wrong.
+    /// An error.
     Error,
 }
 
@@ -156,8 +158,7 @@ struct Forgets {
     task: Vec<u64>,
 }
 
-/// One turn. What is asked for here crosses to the kernel once, when the turn ends well; if it ends
-/// in an error, nothing does.
+/// One turn. Its operations are sent to the kernel when it succeeds, and discarded if it fails.
 pub struct Turn<'a> {
     /// Cluster time in ms.
     pub now: u64,
@@ -165,16 +166,16 @@ pub struct Turn<'a> {
     pub seed: u64,
     /// The number of this turn.
     pub number: u64,
-    /// Reads by call: specifications, names, attributes, configuration, the seat's own pairs.
+    /// Reads on demand: specifications, names, attributes, configuration and the seat's state.
     pub read: Reads<'a>,
-    treaty: &'a dyn Treaty,
+    api: &'a dyn SchedulerApi,
     pub(crate) draft: &'a Draft,
-    /// Workloads for whose migration the state has had no room in this turn.
+    /// Workloads whose migration did not fit into the state in this turn.
     pub(crate) unmigrated: Vec<u64>,
     pub(crate) offers: Vec<Offer>,
     refusals: Vec<Refusal>,
     pub(crate) messages: Vec<Message>,
-    /// How many pairs were set.
+    /// The number of state writes.
     pub(crate) writes: usize,
     pub(crate) group: u32,
     /// How many groups were begun.
@@ -213,7 +214,7 @@ impl std::fmt::Debug for Turn<'_> {
 
 impl<'a> Turn<'a> {
     pub(crate) fn new(
-        treaty: &'a dyn Treaty,
+        api: &'a dyn SchedulerApi,
         draft: &'a Draft,
         now: u64,
         seed: u64,
@@ -226,10 +227,10 @@ impl<'a> Turn<'a> {
             seed,
             number,
             read: Reads {
-                treaty,
+                api,
                 draft: Some(draft),
             },
-            treaty,
+            api,
             draft,
             unmigrated: Vec::new(),
             offers,
@@ -255,30 +256,30 @@ impl<'a> Turn<'a> {
             demand_changes: Vec::new(),
             wake_at: None,
             wake_at_wall: None,
-            budget: Budget::new(treaty),
+            budget: Budget::new(api),
         }
     }
 
-    /// The offers of this turn. Those that are not launched from are declined by that.
+    /// The offers of this turn. Unused ones are declined.
     pub fn offers(&self) -> impl Iterator<Item = Offer> + use<> {
         self.offers.clone().into_iter()
     }
 
-    /// What was refused of the last turn that counted.
+    /// The refused operations of the last committed turn.
     pub fn refusals(&self) -> &[Refusal] {
         &self.refusals
     }
 
-    /// What tasks have said over their sockets, those of each task in their order. The kernel drops
-    /// them when this turn counts: who needs them longer writes state.
+    /// The messages that tasks have sent, in order for each task. The kernel drops them when this
+    /// turn is committed, so store what is needed later.
     pub fn messages(&self) -> &[Message] {
         &self.messages
     }
 
-    /// How many bytes this turn may still say: it is one entry of the kernel's log. Who has more to
-    /// say says it in the next turn and asks for that with [`Turn::wake_at`]. What is said beyond
-    /// it is not noted, and the instance is made anew for the next turn, which then comes by
-    /// itself. Demand beyond it is stated in parts without further ado.
+    /// The remaining bytes of this turn, which is one entry of the kernel's log. Defer further work
+    /// to the next turn with [`Turn::wake_at`]. Operations beyond the limit are dropped, and a new
+    /// instance runs the next turn immediately. Demand beyond it is sent over several turns
+    /// automatically.
     pub fn bytes_left(&self) -> u64 {
         self.budget.bytes_left()
     }
@@ -294,7 +295,7 @@ impl<'a> Turn<'a> {
         self.budget.price(Row::Launch, 0).saturating_mul(count)
     }
 
-    /// What a variable of a launch counts.
+    /// The size of a launch's variable.
     pub(crate) fn bytes_of_variable(&self, name: &str, value: &str) -> u64 {
         self.budget.price(Row::Write, name.len() + value.len())
     }
@@ -312,18 +313,19 @@ impl<'a> Turn<'a> {
             + self.sent.len()
     }
 
-    /// Runs `ask` so that everything it asks for is accepted or refused together. Groups are
-    /// carried out as they were begun, so one within another comes behind all of that; and where
-    /// the outer one writes a key over the inner one, that write goes with the inner one.
+    /// Runs `ask` as a group, whose operations are accepted or refused together. Groups are applied
+    /// in the order in which they began, so a nested group follows all of the outer one. If the
+    /// outer group overwrites a key of the nested one, that write belongs to the nested group.
     pub fn together(&mut self, ask: impl FnOnce(&mut Self)) {
         let before = self.begin_group();
         ask(self);
         self.set_group(before);
     }
 
-    /// What is asked for within stands on its own, also inside [`Self::together`], and becomes true
-    /// before all groups; but a write comes behind those that have written its key, and a task is
-    /// forgotten behind those that end or forget it. A write over that of a call goes with it.
+    /// Runs `ask` outside any group, even within [`Self::together`]. Its operations are applied
+    /// before all groups, except that a write follows the groups that wrote its key, and a forget
+    /// follows those that kill or forget the task. A write that overwrites one of a call belongs to
+    /// that call.
     pub fn alone(&mut self, ask: impl FnOnce(&mut Self)) {
         let before = self.set_group(0);
         ask(self);
@@ -341,8 +343,8 @@ impl<'a> Turn<'a> {
         std::mem::replace(&mut self.group, group)
     }
 
-    /// Starts a task in `slot` from an offer of this turn. It is refused where workload, generation
-    /// and template are not the offer's, or where the offer is used up.
+    /// Starts a task in `slot` from an offer of this turn. It is refused if workload, generation
+    /// and template are not the offer's, or if the offer is used up.
     #[inline]
     pub fn launch(
         &mut self,
@@ -361,8 +363,8 @@ impl<'a> Turn<'a> {
         self.launches.offer.push(offer.id);
     }
 
-    /// Starts a task as [`Turn::launch`] does, with variables that go over those of its template:
-    /// its rank, where its peers are. There may be 32, of 4,096 bytes together.
+    /// Like [`Turn::launch`], with variables that override the template's, such as a rank or the
+    /// addresses of peers. There may be 32, of 4,096 bytes in total.
     pub fn launch_with(
         &mut self,
         workload: u64,
@@ -378,7 +380,7 @@ impl<'a> Turn<'a> {
         self.launch(workload, generation, template, slot, offer);
     }
 
-    /// Gives a variable to the task that is launched next.
+    /// Sets a variable of the next launch.
     pub(crate) fn give(&mut self, name: &str, value: &str) {
         let row = u32::try_from(self.launches.offer.len()).unwrap_or(u32::MAX);
         self.budget.row(Row::Write, name.len() + value.len());
@@ -387,9 +389,9 @@ impl<'a> Turn<'a> {
         self.environments.value.push(value.to_owned());
     }
 
-    /// Has the task that is launched next take less than its template asks for: of each resource by
-    /// its name so much, in bytes of memory and disk and thousandths of all others. More than the
-    /// template says is refused, and what is not named is as there.
+    /// Reduces the resources of the next launch below its template's. Memory and disk are in bytes,
+    /// and all others in thousandths. More than the template requests is refused, and unnamed
+    /// resources are unchanged.
     pub fn take_less(&mut self, resources: &[(&str, u64)]) {
         let row = u32::try_from(self.launches.offer.len()).unwrap_or(u32::MAX);
         for (name, amount) in resources {
@@ -400,7 +402,7 @@ impl<'a> Turn<'a> {
         }
     }
 
-    /// Ends a task.
+    /// Stops a task.
     pub fn kill(&mut self, task: u64, reason: KillReason) {
         self.budget.operation(Row::Kill, 0);
         self.kills.group.push(self.group);
@@ -420,7 +422,7 @@ impl<'a> Turn<'a> {
         self.forgets.task.push(task);
     }
 
-    /// Says how a workload does.
+    /// Sets the status of a workload.
     pub fn set_status(&mut self, workload: u64, status: Status) {
         let texts = status.reason.len() + status.message.len();
         self.budget.operation(Row::SetStatus, texts);
@@ -433,24 +435,24 @@ impl<'a> Turn<'a> {
         self.good.push((self.group, workload, generation));
     }
 
-    /// Gives a generation up: it is not tried again until git changes it. `reason` is one word.
+    /// Quarantines a generation, so that it is not tried again until git changes it. `reason` is
+    /// one word.
     pub fn quarantine(&mut self, workload: u64, generation: u64, reason: &str) {
         self.budget.operation(Row::Quarantine, reason.len());
         self.quarantines
             .push((self.group, workload, generation, reason.to_owned()));
     }
 
-    /// Replaces the seat's whole demand. Not calling it keeps the demand of the turn before; after
-    /// a restore it is to be called. Only what differs is sent, and what does not fit this turn is
-    /// sent in the next ones, which come by themselves.
+    /// Replaces the seat's whole demand, which otherwise persists between turns. Call it after a
+    /// restore. Only differences are sent, over several turns if necessary.
     pub fn set_demand(&mut self, demand: Vec<Demand>) {
         self.demand = Some(demand);
         self.demand_changes.clear();
     }
 
-    /// Replaces the row of the demand that is for the same tasks, or adds it; one for no task ends
-    /// it. It costs the same however many others there are. After a restore the others are those
-    /// that this instance has stated.
+    /// Adds or replaces the demand row for the same tasks; a count of 0 removes it. Its cost does
+    /// not depend on the number of rows. After a restore, only the rows that this instance has
+    /// declared remain.
     pub fn change_demand(&mut self, row: Demand) {
         self.demand_changes.push(row);
     }
@@ -460,8 +462,8 @@ impl<'a> Turn<'a> {
         self.wake_at = Some(self.wake_at.map_or(at, |earlier| earlier.min(at)));
     }
 
-    /// Wall time in ms since 1970-01-01 UTC, for calendars. Clocks are set, so it may go back:
-    /// durations count by `now`.
+    /// Wall time in ms since 1970-01-01 UTC, for calendars. It can go backwards, so measure
+    /// durations with `now`.
     pub fn wall(&self) -> u64 {
         self.read.wall()
     }
@@ -472,7 +474,7 @@ impl<'a> Turn<'a> {
         self.wake_at_wall = Some(self.wake_at_wall.map_or(at, |earlier| earlier.min(at)));
     }
 
-    /// An event for people, about a workload; 1,000 bytes at the most.
+    /// Emits an event of at most 1,000 bytes about a workload.
     pub fn note(&mut self, workload: u64, text: impl Into<String>) {
         let text = text.into();
         self.budget.operation(Row::Note, text.len());
@@ -487,24 +489,24 @@ impl<'a> Turn<'a> {
         self.replies.push((self.group, call, answer));
     }
 
-    /// Says something to a task, which reads it from its socket; 4,096 bytes of JSON at the most.
-    /// It waits there until the task takes it, and 64 may wait.
+    /// Sends at most 4,096 bytes of JSON to a task's socket. Up to 64 messages are queued until the
+    /// task reads them.
     pub fn send(&mut self, task: u64, message: &Value) {
         let body = message.to_string();
         self.budget.operation(Row::Note, body.len());
         self.sent.push((self.group, task, body));
     }
 
-    /// How much was asked for that may be refused, beside writes and messages.
+    /// The number of operations that can be refused, without writes and messages.
     pub(crate) fn orders(&self) -> usize {
         let of_tasks = self.launches.group.len() + self.kills.task.len() + self.forgets.task.len();
         let of_workloads = self.good.len() + self.quarantines.len() + self.statuses.len();
         of_tasks + of_workloads + self.replies.len()
     }
 
-    /// Lets what these groups (in their order) say to tasks stand alone, so that the rest of them
-    /// is not refused with it. Not where the turn or the state is full: the rest may be lost then,
-    /// and nobody is to be answered as if it were kept.
+    /// Takes the messages of these sorted groups out of them, so that a refused message does not
+    /// take the rest along. It does nothing if the turn or the state is full: the rest may then be
+    /// lost, and no reply should suggest that it was stored.
     pub(crate) fn send_alone(&mut self, groups: &[u32]) {
         let is_meant = |group: u32| groups.binary_search(&group).is_ok();
         let has_any = self.sent.iter().any(|(group, ..)| is_meant(*group));
@@ -517,7 +519,7 @@ impl<'a> Turn<'a> {
         }
     }
 
-    /// Where `body` fails, it has ended and forgotten no task, and told none anything.
+    /// If `body` fails, discards its kills, forgets and messages.
     pub(crate) fn sparing_tasks(
         &mut self,
         body: impl FnOnce(&mut Self) -> Result<(), String>,
@@ -534,7 +536,7 @@ impl<'a> Turn<'a> {
         })
     }
 
-    /// Writes one of the seat's own pairs; it takes effect when the turn counts.
+    /// Writes an entry of the seat's state, which takes effect when the turn is committed.
     pub fn set_state(&mut self, key: &str, value: &[u8]) {
         if self.draft.takes(key, Some(value)) {
             return;
@@ -542,19 +544,20 @@ impl<'a> Turn<'a> {
         let texts = key.len() + value.len();
         self.budget.row(Row::Write, texts);
         self.writes += 1;
-        self.treaty.set(self.group_of_write(key), key, value);
+        self.api.set(self.group_of_write(key), key, value);
     }
 
-    /// Deletes one of the seat's own pairs.
+    /// Deletes an entry of the seat's state.
     pub fn delete_state(&mut self, key: &str) {
         if self.draft.takes(key, None) {
             return;
         }
         self.budget.row(Row::Write, key.len());
-        self.treaty.delete(self.group_of_write(key), key);
+        self.api.delete(self.group_of_write(key), key);
     }
 
-    /// Has no write carried out before an older one of its key, which would go over it.
+    /// Keeps a write from being applied before an older one of the same key, which would overwrite
+    /// it.
     fn group_of_write(&mut self, key: &str) -> u32 {
         let Some(last) = self.written.get_mut(key) else {
             if self.group != 0 {
@@ -562,8 +565,8 @@ impl<'a> Turn<'a> {
             }
             return self.group;
         };
-        // A call that is refused comes again, so what builds on it goes with it. A hearing or a
-        // migration is not to be refused for a later write.
+        // A refused call is delivered again, so a write that builds on it joins its group. A
+        // message handler or a migration must not be refused because of a later write.
         if self.group == 0 && *last > self.groups_of_calls {
             self.groups = self.groups.saturating_add(1);
             *last = self.groups;
@@ -572,8 +575,8 @@ impl<'a> Turn<'a> {
         *last
     }
 
-    /// Group 0 comes first, and a group that names a forgotten task is refused. So such a task
-    /// gets a group of its own, behind all others.
+    /// Group 0 comes first, and a group that names a forgotten task is refused. So such a forget
+    /// gets its own group, after all others.
     fn forget_behind_groups(&mut self) {
         if self.groups == 0 || !self.forgets.group.contains(&0) {
             return;
@@ -598,73 +601,73 @@ impl<'a> Turn<'a> {
             Level::Warn => 2,
             Level::Error => 3,
         };
-        self.treaty.log(level, line);
+        self.api.log(level, line);
     }
 
-    /// Hands everything to the kernel.
+    /// Sends everything to the kernel.
     ///
-    /// Launches go before forgets, so that the kernel still sees what a slot has been through when
-    /// it counts attempts.
+    /// Launches precede forgets, so that the kernel still sees a slot's history when it counts
+    /// attempts.
     ///
     /// # Errors
-    /// Two rows of the demand are for the same tasks; nothing was handed over.
-    pub(crate) fn flush(mut self, stated: &mut Stated) -> Result<(), String> {
+    /// Two rows of the demand are for the same tasks. Nothing was sent.
+    pub(crate) fn flush(mut self, demand_sync: &mut DemandSync) -> Result<(), String> {
         if let Some(demand) = self.demand.take() {
-            stated.want(demand)?;
+            demand_sync.want(demand)?;
         }
         for row in std::mem::take(&mut self.demand_changes) {
-            stated.change(row);
+            demand_sync.change(row);
         }
-        if stated.send(self.treaty, &self.budget) {
+        if demand_sync.send(self.api, &self.budget) {
             self.wake_at(self.now);
         }
         self.forget_behind_groups();
-        let treaty = self.treaty;
+        let api = self.api;
         for (group, workload, generation) in self.good {
-            treaty.set_good_generation(group, workload, generation);
+            api.set_good_generation(group, workload, generation);
         }
         for (group, workload, generation, reason) in self.quarantines {
-            treaty.quarantine(group, workload, generation, &reason);
+            api.quarantine(group, workload, generation, &reason);
         }
         if !self.kills.task.is_empty() {
-            treaty.kill(&self.kills.group, &self.kills.task, &self.kills.reason);
+            api.kill(&self.kills.group, &self.kills.task, &self.kills.reason);
         }
         if !self.environments.row.is_empty() {
-            treaty.launch_environment(&self.environments);
+            api.launch_environment(&self.environments);
         }
         if !self.sizes.row.is_empty() {
-            treaty.launch_resources(&self.sizes);
+            api.launch_resources(&self.sizes);
         }
         if !self.launches.offer.is_empty() {
-            treaty.launch(&self.launches);
+            api.launch(&self.launches);
         }
         if !self.forgets.task.is_empty() {
-            treaty.forget(&self.forgets.group, &self.forgets.task);
+            api.forget(&self.forgets.group, &self.forgets.task);
         }
         for (group, workload, status) in self.statuses {
-            flush_status(treaty, group, workload, &status);
+            flush_status(api, group, workload, &status);
         }
         for (workload, text) in self.notes {
-            treaty.note(workload, &text);
+            api.note(workload, &text);
         }
         for (group, call, answer) in &self.replies {
             let answer = answer.as_deref().map_err(String::as_str);
-            treaty.reply(*group, *call, answer);
+            api.reply(*group, *call, answer);
         }
         for (group, task, body) in &self.sent {
-            treaty.send(*group, *task, body);
+            api.send(*group, *task, body);
         }
         if let Some(at) = self.wake_at {
-            treaty.wake_at(at);
+            api.wake_at(at);
         }
         if let Some(at) = self.wake_at_wall {
-            treaty.wake_at_wall(at);
+            api.wake_at_wall(at);
         }
         Ok(())
     }
 }
 
-fn flush_status(treaty: &dyn Treaty, group: u32, workload: u64, status: &Status) {
+fn flush_status(api: &dyn SchedulerApi, group: u32, workload: u64, status: &Status) {
     let health = match status.health {
         Health::Healthy => 0,
         Health::Progressing => 1,
@@ -677,7 +680,7 @@ fn flush_status(treaty: &dyn Treaty, group: u32, workload: u64, status: &Status)
         Rollout::RolledBack => 2,
         Rollout::Paused => 3,
     };
-    treaty.set_status(
+    api.set_status(
         group,
         workload,
         status.generation,

@@ -3,13 +3,14 @@
 use super::*;
 use crate::testing::{Asked, Stage};
 
-/// What counts of a turn, and whether the key `it` is there behind it. Task 13 is deaf.
+/// The committed operations of a turn, and whether the key `it` exists afterwards. Task 13 can
+/// receive no message.
 fn after(ask: impl FnOnce(&mut Turn<'_>)) -> (Asked, bool) {
     let (mut stage, draft) = (Stage::default(), Draft::default());
     stage.deaf.insert(13);
     let mut turn = Turn::new(&stage, &draft, 0, 0, 1, Vec::new(), Vec::new());
     ask(&mut turn);
-    turn.flush(&mut Stated::default()).unwrap();
+    turn.flush(&mut DemandSync::default()).unwrap();
     (stage.take(), stage.pair("it").is_some())
 }
 

@@ -1,40 +1,41 @@
-//! One look at one workload: what there is of it, and all that can be wanted for it.
+//! One pass over one workload: its rows, and the operations on it.
 
 use std::rc::Rc;
 
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use crate::calm::Calm;
 use crate::cluster::Cluster;
+use crate::controller::Memo;
 use crate::kept;
 use crate::quantity::Span;
 use crate::rows::{Offer, Task, Workload};
 use crate::rules::Clearing;
+use crate::settled_slots::SettledSlots;
 use crate::template::Template;
-use crate::tending::Memo;
 use crate::turn::{Health, KillReason, Rollout, Status, Turn};
 
-/// Launches, kills and forgets of one turn; the rest waits for the next, which comes at once.
+/// The most launches, kills and forgets of one turn. The rest waits for the next, which follows
+/// immediately.
 pub const OPERATIONS: usize = 2000;
-/// Operations that are left for a status and notes, where the Framework allows few.
+/// The operations reserved for a status and notes, in case the Framework allows few.
 pub(crate) const SPARE_OPERATIONS: u32 = 8;
-/// Bytes of state whose reading or writing takes as much fuel as a look at one row.
+/// The bytes of state that cost as much fuel to read or write as one row.
 const BYTES_OF_A_ROW: usize = 25;
-/// Under which name it is kept what other workloads may read.
+/// The name of the stored value that other workloads may read.
 const PUBLISHED: &str = "published";
 
-/// One look at one workload.
+/// One pass over one workload.
 ///
-/// Each look says anew all that is wanted: tasks to start, a wake-up. What a turn has no room for
-/// is left out, and the workload is looked at again at once.
+/// Each pass declares all that the workload needs, such as tasks to start and a timer. What exceeds
+/// the turn's budget is dropped, and another pass follows immediately.
 #[derive(Debug)]
 pub struct Work<'a, 'b> {
     /// The workload.
     pub row: Workload,
-    /// Its tasks, ended ones included, by slot and then by age.
+    /// Its tasks, including terminated ones, by slot and then by age.
     pub tasks: Rc<[&'a Task]>,
-    /// What its specification says of tasks.
+    /// Its task template.
     pub template: Rc<Template>,
     /// All rows of the seat.
     pub cluster: &'a Cluster,
@@ -42,18 +43,18 @@ pub struct Work<'a, 'b> {
     pub turn: &'a mut Turn<'b>,
     pub(crate) offers: Vec<Offer>,
     pub(crate) memo: Memo,
-    pub(crate) calm: Option<Calm>,
+    pub(crate) settled: Option<SettledSlots>,
     pub(crate) rows: usize,
     pub(crate) is_cut: bool,
     pub(crate) has_published: bool,
-    pub(crate) words: u64,
+    pub(crate) reserved: u64,
     /// The names of the framework's kinds.
     pub(crate) kinds: Rc<[String]>,
 }
 
-/// How many more launches, kills and forgets a turn has room for, where `words` bytes stay free.
-pub(crate) fn room(turn: &Turn<'_>, words: u64) -> usize {
-    let bytes = turn.bytes_left().saturating_sub(words) / turn.bytes_of_launches(1).max(1);
+/// How many more launches, kills and forgets fit into a turn, if `reserved` bytes stay free.
+pub(crate) fn room(turn: &Turn<'_>, reserved: u64) -> usize {
+    let bytes = turn.bytes_left().saturating_sub(reserved) / turn.bytes_of_launches(1).max(1);
     let bytes = usize::try_from(bytes).unwrap_or(usize::MAX);
     let allowed = turn.operations_left().saturating_sub(SPARE_OPERATIONS);
     let allowed = usize::try_from(allowed).unwrap_or(usize::MAX);
@@ -70,7 +71,7 @@ impl<'a, 'b> Work<'a, 'b> {
         cluster: &'a Cluster,
         turn: &'a mut Turn<'b>,
         offers: Vec<Offer>,
-        words: u64,
+        reserved: u64,
     ) -> Self {
         Self {
             row: row.cloned().unwrap_or(Workload {
@@ -85,10 +86,10 @@ impl<'a, 'b> Work<'a, 'b> {
             turn,
             offers,
             memo: Memo::default(),
-            calm: None,
+            settled: None,
             is_cut: false,
             has_published: false,
-            words,
+            reserved,
             kinds: Rc::default(),
         }
     }
@@ -100,11 +101,11 @@ impl<'a, 'b> Work<'a, 'b> {
 
     /// Whether the turn takes one more operation.
     fn has_room(&mut self) -> bool {
-        self.is_cut = self.is_cut || room(self.turn, self.words) == 0;
+        self.is_cut = self.is_cut || room(self.turn, self.reserved) == 0;
         !self.is_cut
     }
 
-    /// Ends a task. Returns whether the turn had room for that.
+    /// Stops a task. Returns whether the turn's budget allowed it.
     pub fn kill(&mut self, task: u64, reason: KillReason) -> bool {
         let has_room = self.has_room();
         if has_room {
@@ -113,7 +114,7 @@ impl<'a, 'b> Work<'a, 'b> {
         has_room
     }
 
-    /// Drops an ended task from the rows. Returns whether the turn had room for that.
+    /// Drops a terminated task from the rows. Returns whether the turn's budget allowed it.
     pub fn forget(&mut self, task: u64) -> bool {
         let has_room = self.has_room();
         if has_room {
@@ -122,7 +123,7 @@ impl<'a, 'b> Work<'a, 'b> {
         has_room
     }
 
-    /// Ends and forgets tasks that nobody wants.
+    /// Stops and forgets unwanted tasks.
     pub fn clear(&mut self, tasks: &[&Task], reason: KillReason) {
         for task in tasks {
             match task.clearing() {
@@ -133,15 +134,15 @@ impl<'a, 'b> Work<'a, 'b> {
         }
     }
 
-    /// Whether a task [has proved](Task::has_proved) itself. Where it only needs time, there is
-    /// another look then.
+    /// Whether a task [is available](Task::has_proved). If it only needs more time, this schedules
+    /// a pass for then.
     pub fn has_proved(&mut self, task: &Task, min_healthy: Span) -> bool {
         let at = task.proved_at(min_healthy.0);
         self.cluster.is_working(task) && at.is_some_and(|at| self.has_passed(Span(0), at))
     }
 
-    /// Says how the workload does. What was said before is not said again, and what is said last in
-    /// one look counts.
+    /// Sets the workload's status. The last one of a pass counts, and an unchanged one is not sent
+    /// again.
     pub fn say(&mut self, status: Status) {
         self.memo.status = Some(status);
     }
@@ -152,7 +153,7 @@ impl<'a, 'b> Work<'a, 'b> {
         self.memo.status.as_ref()
     }
 
-    /// Says why the workload cannot be looked after.
+    /// Reports why the workload cannot be reconciled.
     pub(crate) fn give_up(&mut self, message: String) {
         self.say(Status {
             generation: self.row.generation,
@@ -163,7 +164,7 @@ impl<'a, 'b> Work<'a, 'b> {
         });
     }
 
-    /// Asks for another look at a cluster time (ms); the earliest wins.
+    /// Schedules a pass at a cluster time (ms); the earliest wins.
     pub fn wake_at(&mut self, at: u64) {
         let [by_cluster, _] = &mut self.memo.alarms;
         *by_cluster = Some(by_cluster.map_or(at, |other| other.min(at)));
@@ -175,8 +176,8 @@ impl<'a, 'b> Work<'a, 'b> {
         *by_wall = Some(by_wall.map_or(at, |other| other.min(at)));
     }
 
-    /// Whether so long has gone by since a cluster time (ms). Where not, there is another look when
-    /// it has.
+    /// Whether `span` has elapsed since a cluster time (ms). If not, this schedules a pass for
+    /// then.
     pub fn has_passed(&mut self, span: Span, since: u64) -> bool {
         let at = since.saturating_add(span.0);
         if at > self.turn.now {
@@ -185,36 +186,37 @@ impl<'a, 'b> Work<'a, 'b> {
         at <= self.turn.now
     }
 
-    /// Says that this look takes as much fuel again as one at so many tasks, some 6,000 units each.
-    /// A turn looks at no more workloads than its fuel is enough for.
+    /// Adds the fuel of this many tasks, about 6,000 units each, to the estimated cost of this
+    /// pass. A turn reconciles only as many workloads as its fuel allows.
     pub fn spend(&mut self, rows: usize) {
         self.rows = self.rows.saturating_add(rows);
     }
 
-    /// What is kept of the workload under a name.
+    /// Reads a stored value of the workload.
     ///
     /// # Errors
-    /// It is there and no `T`.
+    /// The value is not a `T`.
     pub fn kept<T: DeserializeOwned>(&mut self, name: &str) -> Result<Option<T>, String> {
         let bytes = self.turn.read.state(&kept::key(self.row.id, name));
         self.spend(bytes.as_ref().map_or(0, Vec::len) / BYTES_OF_A_ROW);
         kept::parse(bytes, name)
     }
 
-    /// Keeps a value under a name, until the workload is removed. Returns whether it is new.
+    /// Stores a value until the workload is removed. Returns whether it has changed.
     pub fn keep(&mut self, name: &str, value: &impl Serialize) -> bool {
         let (bytes, is_new) = self.turn.write(self.row.id, name, value);
         self.spend(bytes / BYTES_OF_A_ROW);
         is_new
     }
 
-    /// Keeps a value for other workloads of the seat; those that have read it are looked at again.
+    /// Stores a value for other workloads of the seat, and schedules a pass for those that have
+    /// read it.
     pub fn publish(&mut self, value: &impl Serialize) {
         self.has_published |= self.keep(PUBLISHED, value);
     }
 
-    /// Another workload of the seat, named as `Job/extract`, and what it has published, where that
-    /// is a `T`. There is another look when either changes, or it comes or goes.
+    /// Another workload of the seat, named like `Job/extract`, and its published value if that is a
+    /// `T`. A pass follows when either changes, appears or disappears.
     pub fn published<T: DeserializeOwned>(
         &mut self,
         workload: &str,
@@ -229,7 +231,7 @@ impl<'a, 'b> Work<'a, 'b> {
         Some((row, kept::parse(bytes, PUBLISHED).ok().flatten()))
     }
 
-    /// Ends and drops all that is left of a workload that was removed.
+    /// Stops the tasks and deletes the values of a removed workload.
     pub(crate) fn clear_away(&mut self) {
         self.clear(&Rc::clone(&self.tasks), KillReason::Removed);
         let keys = kept::keys(self.turn.read, self.row.id);
@@ -238,7 +240,7 @@ impl<'a, 'b> Work<'a, 'b> {
                 self.turn.delete_state(key);
             }
         }
-        // There may be more than one list holds.
+        // There may be more than one page of keys.
         self.is_cut |= !keys.is_empty();
     }
 }

@@ -1,6 +1,6 @@
-//! The kernel's limits where a Framework sets none, as the stage keeps to them.
+//! The kernel's default limits, which the stage enforces.
 
-/// How many bytes one turn may say.
+/// The byte limit of a turn.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct TurnBytes(pub u64);
 
@@ -10,11 +10,11 @@ impl Default for TurnBytes {
     }
 }
 
-/// What the rows count, in the treaty's order.
+/// The size of each type of row, in the order of the scheduler API.
 pub(super) const PRICES: [u32; 9] = [48, 20, 20, 36, 32, 32, 24, 56, 16];
 /// How many operations one turn may ask for.
 pub(super) const OPERATIONS: u32 = 10_000;
-/// How many bytes all pairs may have.
+/// The byte limit of the state.
 pub(super) const STATE: u64 = 64 << 20;
 
 /// All limits by their names.

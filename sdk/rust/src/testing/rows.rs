@@ -31,7 +31,7 @@ pub fn working_task(id: u64) -> Task {
     }
 }
 
-/// A cluster of which nothing is known but how these agents are.
+/// A cluster that has only these agents.
 pub fn cluster_with(agents: impl IntoIterator<Item = (u32, AgentState)>) -> Cluster {
     let mut cluster = Cluster::default();
     for (id, state) in agents {
@@ -50,7 +50,7 @@ pub fn cluster_with(agents: impl IntoIterator<Item = (u32, AgentState)>) -> Clus
 }
 
 impl Stated {
-    /// An offer that answers it, with room for all its tasks.
+    /// An offer with capacity for all of its tasks.
     pub fn offer(&self, id: u32, agent: u32) -> Offer {
         Offer {
             id,

@@ -1,4 +1,4 @@
-//! Columns of what a scheduler wishes for: those of the treaty's calls that have many.
+//! The columns of the operations that have many.
 
 /// The columns of `launch`.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]

@@ -1,5 +1,4 @@
-//! From turns to workloads and back: which are looked at, and what becomes of their demand,
-//! statuses and wake-ups.
+//! Chooses the workloads that a turn reconciles, and tracks their demand, statuses and timers.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::{Bound, RangeInclusive};
@@ -7,101 +6,100 @@ use std::rc::Rc;
 
 use serde_json::Value;
 
-use crate::calm::{self, Calm};
 use crate::cluster::Cluster;
 use crate::kept;
 use crate::map::Map;
 use crate::rows::{Call, Offer, RefusedWish, Task, Workload};
+use crate::settled_slots::{self, SettledSlots};
 use crate::starts::Wanted;
 use crate::turn::{Demand, Status, Turn};
 use crate::work::{Work, room};
 
-/// Slots and tasks looked at in one turn, at most; what a workload costs by itself is counted in
-/// them too. It is half of what the fuel of a turn is enough for. A single larger workload is
-/// looked at whole.
+/// The most slots and tasks that one turn checks, including a fixed cost per workload. It is half
+/// of what a turn's fuel allows. A single larger workload is checked whole.
 const ROWS: usize = 12_000;
 const ROWS_OF_A_WORKLOAD: usize = 40;
-/// Bytes that are left for what one workload says beside the operations that can be cut: its
-/// status, notes, a little state.
-pub(crate) const WORDS: u64 = 4096;
-/// Where the seat's state has the workload that was looked at last, while there was no room for all
-/// that are due.
+/// The bytes reserved for a workload's status, notes and small writes, which cannot be deferred.
+pub(crate) const RESERVED_BYTES: u64 = 4096;
+/// The state key of the last workload that was reconciled, while not all due ones fit into a turn.
 const PLACE: &str = "place";
-/// What is said of a workload for which the seat's state has no room.
+/// The status message of a workload whose writes exceed the seat's state quota.
 pub(crate) const STATE_FULL: &str =
     "the framework's state quota in this namespace is full: remove workloads";
 
-/// What ends the tasks of a removed workload in order.
+/// Stops the tasks of a removed workload in order.
 pub(crate) type Removal = fn(&mut Work<'_, '_>);
 
-/// Looks after the workloads of one seat, one at a time; `M` is what a scheduler caches of each.
+/// Reconciles the workloads of one seat, one *pass* each. `M` is the scheduler's cache for a
+/// workload.
 ///
-/// *Flow*: a turn looks at workloads that were offered something, changed, were refused something,
-/// or are due by time. Where there is no room for all, those with offers come first, and the others
-/// go on in the next turn behind the one that was looked at last. Of a workload that was removed,
-/// tasks are ended and forgotten and what was kept is deleted; the scheduler is not asked, but for
-/// a [`REMOVAL`](crate::Spec::REMOVAL).
-/// *Guarantees*: a workload with nothing to do costs nothing, and none starves, however many wait.
-/// One whose groups are refused for a full state rests until that has more room, it changes, or a
-/// later time has come that it has asked for; not one with slots, which are filled all the same.
-/// *Caveats*: a restored instance may say a status once more, and tries what was refused again.
+/// *Flow*: a turn makes a pass for each workload that has an offer, a change, a refusal or an
+/// expired timer. If not all fit, those with offers come first, and the next turn continues after
+/// the last of the others. The tasks of a removed workload are stopped and forgotten, and its
+/// values deleted, without calling the scheduler except for a [`REMOVAL`](crate::Spec::REMOVAL).
+///
+/// *Guarantees*: an idle workload costs nothing, and none starves. One whose groups are refused for
+/// a full state pauses until the state has more space, the workload changes, or a later timer
+/// expires. A workload with slots does not pause, so that they are still filled.
+///
+/// *Caveats*: a restored instance may repeat a status, and retries what was refused.
 #[derive(Debug, Default)]
-pub struct Tending<M> {
+pub struct Controller<M> {
     caches: Map<u64, M>,
-    pub(crate) looks: Looks,
+    pub(crate) passes: Passes,
 }
 
-/// Looks after the workload with an id; without a [`Work`], it was removed.
+/// Reconciles the workload with this ID. There is no [`Work`] if it was removed.
 type Tend<'t> = &'t mut dyn FnMut(u64, Option<&mut Work<'_, '_>>);
 
-/// What is the same for all schedulers, and so is compiled once.
+/// The non-generic part, which is compiled once.
 #[derive(Debug, Default)]
-pub(crate) struct Looks {
+pub(crate) struct Passes {
     memos: Map<u64, Memo>,
-    calms: Map<u64, Calm>,
-    /// To be looked at in the next turn in any case.
+    settled: Map<u64, SettledSlots>,
+    /// Workloads that get a pass in the next turn regardless.
     pending: BTreeSet<u64>,
-    /// Asked for something in the last turn, which may have been refused; with its groups.
+    /// Workloads that requested operations in the last turn, with their groups.
     asked: Map<u64, RangeInclusive<u32>>,
-    /// Those that rest, since the state has no room for what they write.
-    cramped: BTreeSet<u64>,
-    /// What was left of the state when the last turn began, where room was lacking then.
+    /// Workloads that pause because the state has no space for their writes.
+    paused: BTreeSet<u64>,
+    /// The free space of the state at the start of the last turn, if it was too little.
     state_left: Option<u64>,
     /// Cluster time and wall time of the last turn.
     times: [u64; 2],
-    /// The workload that was looked at last when there was no room for all.
+    /// The last workload that was reconciled when not all fitted into a turn.
     last: Option<u64>,
     is_begun: bool,
-    /// When time alone changes something of a workload: cluster time, and wall time.
+    /// Timers, in cluster time and in wall time.
     alarms: [BTreeSet<(u64, u64)>; 2],
-    /// Kind and name of a workload, and one that has read what it publishes.
+    /// The kind and name of a workload, and another that has read its published value.
     watchers: BTreeSet<(u32, String, u64)>,
-    /// Bytes that one look at a workload may write of state, beside [`WORDS`].
+    /// The bytes of state that one pass may write, besides [`RESERVED_BYTES`].
     pub(crate) kept_bytes: u64,
-    /// By the place of each kind.
+    /// By the index of each kind.
     pub(crate) removals: Vec<Option<Removal>>,
 }
 
-/// What a workload has asked for when it was last looked at.
+/// What a workload requested in its last pass.
 #[derive(Debug, Default)]
 pub(crate) struct Memo {
     pub(crate) status: Option<Status>,
     pub(crate) demand: Wanted,
     pub(crate) alarms: [Option<u64>; 2],
     pub(crate) watched: Vec<(u32, String)>,
-    /// Whether its tasks are started whatever becomes of its groups.
+    /// Whether its tasks are started even if its groups are refused.
     pub(crate) has_slots: bool,
 }
 
-impl<M: Default> Tending<M> {
-    /// Takes a turn: `tend` is called for each workload that is due, and says all that it wants.
+impl<M: Default> Controller<M> {
+    /// Runs a turn: calls `tend` for each workload that is due, which declares all that it needs.
     pub fn turn(
         &mut self,
         cluster: &Cluster,
         turn: &mut Turn<'_>,
         mut tend: impl FnMut(&mut M, &mut Work<'_, '_>),
     ) {
-        self.looks.turn(cluster, turn, &mut |id, work| match work {
+        self.passes.turn(cluster, turn, &mut |id, work| match work {
             Some(work) => match self.caches.get_mut(id) {
                 Some(cache) => tend(cache, work),
                 None => {
@@ -130,9 +128,9 @@ impl<M: Default> Tending<M> {
         }
     }
 
-    /// Answers a verb about the workload that its argument `name` names, which is looked at
-    /// afterwards; `kinds`: those of the framework, in their order. Nothing: the turn has no room,
-    /// and the call comes again in the next.
+    /// Handles a command for the workload that its argument `name` names, and schedules a pass for
+    /// it. `kinds` are the framework's, in order. Returns `None` if the turn's budget is used up;
+    /// the call is then delivered again in the next.
     pub fn call(
         &mut self,
         kinds: &[impl AsRef<str>],
@@ -141,14 +139,14 @@ impl<M: Default> Tending<M> {
         call: &Call,
         answer: impl FnOnce(&Workload, &mut Turn<'_>) -> Result<Value, String>,
     ) -> Option<Result<Value, String>> {
-        if !self.looks.has_room(turn) {
+        if !self.passes.has_room(turn) {
             turn.wake_at(turn.now);
             return None;
         }
         Some(named(kinds, cluster, &call.arguments).and_then(|row| {
-            self.looks.stir(row.id);
+            self.passes.schedule(row.id);
             // The answer may come with a status.
-            if let Some(memo) = self.looks.memos.get_mut(row.id) {
+            if let Some(memo) = self.passes.memos.get_mut(row.id) {
                 memo.status = None;
             }
             answer(row, turn)
@@ -156,7 +154,7 @@ impl<M: Default> Tending<M> {
     }
 }
 
-impl Looks {
+impl Passes {
     fn turn(&mut self, cluster: &Cluster, turn: &mut Turn<'_>, tend: Tend<'_>) {
         if !std::mem::replace(&mut self.is_begun, true) {
             let place = turn.read.state(PLACE).unwrap_or_default();
@@ -174,7 +172,7 @@ impl Looks {
                 offers.entry(first.workload).or_default().extend(run);
             }
         }
-        calm::follow(&mut self.calms, cluster);
+        settled_slots::follow(&mut self.settled, cluster);
         let mut due = self.due(cluster, turn);
         due.retain(|id| !offers.contains_key(id));
         let begin = self.last.unwrap_or(0);
@@ -185,7 +183,7 @@ impl Looks {
         for (id, offers) in offers.into_iter().chain(others) {
             is_cut = is_cut || rows >= ROWS || !self.has_room(turn);
             let tasks = (!is_cut).then(|| cluster.list_of(id));
-            // A large one waits for a turn that has the fuel.
+            // A large workload waits for a turn with enough fuel.
             let Some(tasks) = tasks.filter(|tasks| rows == 0 || rows + tasks.len() <= 2 * ROWS)
             else {
                 self.pending.insert(id);
@@ -193,10 +191,10 @@ impl Looks {
                 continue;
             };
             last = if offers.is_empty() { Some(id) } else { last };
-            rows += ROWS_OF_A_WORKLOAD + self.look_at(id, tasks, offers, cluster, turn, tend);
+            rows += ROWS_OF_A_WORKLOAD + self.reconcile(id, tasks, offers, cluster, turn, tend);
         }
         self.keep_place(last.filter(|_| is_cut), turn);
-        let has_room = !self.cramped.is_empty() && Some(state_left(turn)) > self.state_left;
+        let has_room = !self.paused.is_empty() && Some(state_left(turn)) > self.state_left;
         if has_room || !self.pending.is_empty() {
             turn.wake_at(turn.now);
         }
@@ -209,19 +207,19 @@ impl Looks {
         }
     }
 
-    /// Has a workload looked at in the next call of [`Self::turn`].
-    pub(crate) fn stir(&mut self, workload: u64) {
+    /// Schedules a pass for the next call of [`Self::turn`].
+    pub(crate) fn schedule(&mut self, workload: u64) {
         self.pending.insert(workload);
         self.asked.remove(workload);
-        self.cramped.remove(&workload);
+        self.paused.remove(&workload);
     }
 
-    /// Whether a turn has room for what is done about one more workload.
+    /// Whether the turn's budget allows another pass.
     fn has_room(&self, turn: &Turn<'_>) -> bool {
-        room(turn, WORDS.saturating_add(self.kept_bytes)) > 0
+        room(turn, RESERVED_BYTES.saturating_add(self.kept_bytes)) > 0
     }
 
-    /// Finds the workloads to look at; leaves nothing pending.
+    /// Takes the workloads that are due, and leaves none pending.
     fn due(&mut self, cluster: &Cluster, turn: &Turn<'_>) -> BTreeSet<u64> {
         let changes = cluster.changes();
         for (kind, name) in &changes.names {
@@ -234,7 +232,7 @@ impl Looks {
             let touched = tasks.filter(|task| changes.agents.contains(&task.agent));
             due.extend(touched.map(|task| task.workload));
         }
-        self.cramped.retain(|id| !due.contains(id));
+        self.paused.retain(|id| !due.contains(id));
         due.append(&mut self.pending);
         let asked = std::mem::take(&mut self.asked);
         if !turn.refusals().is_empty() {
@@ -244,34 +242,34 @@ impl Looks {
         for ((alarms, now), before) in self.alarms.iter().zip(self.times).zip(before) {
             for (at, id) in alarms.range(..=(now, u64::MAX)) {
                 due.insert(*id);
-                // Who has asked for a look at once would only be refused again.
+                // A workload that asked for an immediate pass would only be refused again.
                 if *at > before {
-                    self.cramped.remove(id);
+                    self.paused.remove(id);
                 }
             }
         }
         due
     }
 
-    /// Lets those rest whose writes were refused, unless the state may have more room than it had:
-    /// they would be refused turn after turn. Where it may, all are tried again.
+    /// Pauses the workloads whose writes were refused, since every turn would repeat that. Resumes
+    /// all of them if the state may have gained space.
     fn follow_room(&mut self, turn: &Turn<'_>) {
         let refusals = turn.refusals().iter();
         let writes = refusals.filter(|it| it.wish == RefusedWish::Write);
         let refused: Vec<u32> = writes.map(|it| it.group).collect();
         let before = self.state_left.take();
-        if refused.is_empty() && self.cramped.is_empty() {
+        if refused.is_empty() && self.paused.is_empty() {
             return;
         }
         self.state_left = Some(state_left(turn));
         if self.state_left > before {
-            self.pending.append(&mut self.cramped);
+            self.pending.append(&mut self.paused);
             return;
         }
         for (id, groups) in self.asked.iter() {
             let has_slots = self.memos.get(*id).is_some_and(|memo| memo.has_slots);
             if !has_slots && refused.iter().any(|group| groups.contains(group)) {
-                self.cramped.insert(*id);
+                self.paused.insert(*id);
             }
         }
     }
@@ -284,8 +282,8 @@ impl Looks {
         }
     }
 
-    /// Looks at one workload. Returns how many rows that was worth.
-    fn look_at(
+    /// Reconciles one workload, and returns the cost in rows.
+    fn reconcile(
         &mut self,
         id: u64,
         tasks: Rc<[&Task]>,
@@ -296,16 +294,16 @@ impl Looks {
     ) -> usize {
         let before = self.memos.get_mut(id).map(std::mem::take);
         let before = before.unwrap_or_default();
-        let words = WORDS.saturating_add(self.kept_bytes);
+        let reserved = RESERVED_BYTES.saturating_add(self.kept_bytes);
         let (bytes, first_group) = (turn.bytes_left(), turn.groups.saturating_add(1));
         // A workload without tasks may have left without a last row.
         let row = cluster.workload(id).filter(|_| turn.read.is_known(id));
         let removal = row.and_then(|row| *self.removals.get(usize::try_from(row.kind).ok()?)?);
         let row = row.filter(|row| !row.is_gone);
-        let mut work = Work::new(id, row, tasks, cluster, turn, offers, words);
-        work.calm = self.calms.remove(id).filter(|_| row.is_some());
+        let mut work = Work::new(id, row, tasks, cluster, turn, offers, reserved);
+        work.settled = self.settled.remove(id).filter(|_| row.is_some());
         match row {
-            Some(_) if self.cramped.contains(&id) => {
+            Some(_) if self.paused.contains(&id) => {
                 work.memo.alarms = before.alarms;
                 for (alarm, now) in work.memo.alarms.iter_mut().zip(self.times) {
                     *alarm = alarm.filter(|at| *at > now);
@@ -319,8 +317,8 @@ impl Looks {
             },
         }
         let (rows, is_cut, has_published) = (work.rows, work.is_cut, work.has_published);
-        if let Some(calm) = work.calm {
-            self.calms.insert(id, calm);
+        if let Some(settled) = work.settled {
+            self.settled.insert(id, settled);
         }
         let mut after = work.memo;
         if is_cut {
@@ -338,7 +336,7 @@ impl Looks {
         } else {
             self.memos.remove(id);
             tend(id, None);
-            // The next look at a removal has to take these back, or they ring for ever.
+            // The next pass of a removal must cancel these timers, or they fire forever.
             if after.alarms != [None; 2] {
                 let memo = Memo {
                     alarms: after.alarms,
@@ -350,7 +348,7 @@ impl Looks {
         rows
     }
 
-    /// Says what a workload wants otherwise than before.
+    /// Sends what a workload requests differently from before.
     fn follow(&mut self, id: u64, before: Memo, after: &mut Memo, turn: &mut Turn<'_>) {
         match &after.status {
             Some(status) if before.status != after.status => turn.set_status(id, status.clone()),
@@ -382,7 +380,7 @@ impl Looks {
             .extend(watched.map(|(kind, name)| (kind, name, id)));
     }
 
-    /// Keeps the place at which the next turn goes on, for an instance that knows nothing else.
+    /// Stores where the next turn continues, for a restored instance.
     fn keep_place(&mut self, last: Option<u64>, turn: &mut Turn<'_>) {
         match last {
             Some(id) if self.last != last => turn.set_state(PLACE, id.to_string().as_bytes()),
@@ -393,8 +391,8 @@ impl Looks {
     }
 }
 
-/// What is left of the seat's state, and what [`PLACE`] takes: were its deletion more room, a round
-/// through many that rest would begin anew as it ends.
+/// The free space of the state, including what [`PLACE`] uses. If its deletion counted as new
+/// space, a round over many paused workloads would restart as soon as it ended.
 fn state_left(turn: &Turn<'_>) -> u64 {
     let place = turn.read.state(PLACE);
     let place = place.map_or(0, |it| PLACE.len() + it.len());
@@ -402,7 +400,8 @@ fn state_left(turn: &Turn<'_>) -> u64 {
     turn.read.state_left().saturating_add(place)
 }
 
-/// The workload that the arguments of a verb name: `{"name": "Job/backup"}`, or without its kind.
+/// The workload that a command's arguments name: `{"name": "Job/backup"}`, with or without its
+/// kind.
 pub(crate) fn named<'a>(
     kinds: &[impl AsRef<str>],
     cluster: &'a Cluster,

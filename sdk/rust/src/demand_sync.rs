@@ -1,31 +1,30 @@
-//! The seat's demand: what the scheduler wants, what the kernel holds of it, and how the difference
-//! crosses in parts.
+//! Synchronizes the seat's demand with the kernel's copy, over several turns if necessary.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::budget::{Budget, Row};
 use crate::keys::Keys;
-use crate::treaty::Treaty;
+use crate::operation_columns::DemandColumns;
+use crate::scheduler_api::SchedulerApi;
 use crate::turn::{Demand, Placement, Together};
-use crate::wishes::DemandColumns;
 
-/// A demand of at most this many rows is stated anew whole where it has changed.
+/// A demand of at most this many rows is sent whole when it changes.
 const SMALL: usize = 100;
 
-/// What is wanted, and what the kernel holds.
+/// The scheduler's demand, and the kernel's copy of it.
 #[derive(Debug, Default)]
-pub(crate) struct Stated {
-    /// By key; absent until the scheduler has said it.
+pub(crate) struct DemandSync {
+    /// By key; absent until the scheduler has declared it.
     wanted: Option<BTreeMap<u64, Demand>>,
-    /// By key; absent where that is not known, as after a restore.
+    /// By key; absent if it is unknown, as after a restore.
     held: Option<BTreeMap<u64, Demand>>,
     /// The keys of the rows that may differ between the two.
     touched: BTreeSet<u64>,
     keys: Keys,
 }
 
-impl Stated {
-    /// Takes all that the scheduler wants.
+impl DemandSync {
+    /// Replaces the scheduler's demand.
     ///
     /// # Errors
     /// Two rows are for the same tasks.
@@ -48,7 +47,7 @@ impl Stated {
         Ok(())
     }
 
-    /// Takes one row in place of that for the same tasks; one for no task ends it.
+    /// Replaces the row for the same tasks. A count of 0 removes it.
     pub(crate) fn change(&mut self, row: Demand) {
         let wanted = self.wanted.get_or_insert_default();
         let key = self.keys.of(&row);
@@ -59,9 +58,9 @@ impl Stated {
         };
     }
 
-    /// Sends what the kernel does not hold yet, as far as the turn has room. Returns whether
-    /// something is left for the next turn.
-    pub(crate) fn send(&mut self, treaty: &dyn Treaty, budget: &Budget<'_>) -> bool {
+    /// Sends what the kernel lacks, as far as the budget allows. Returns whether something remains
+    /// for the next turn.
+    pub(crate) fn send(&mut self, api: &dyn SchedulerApi, budget: &Budget<'_>) -> bool {
         let Some(wanted) = &self.wanted else {
             return false;
         };
@@ -85,13 +84,13 @@ impl Stated {
         let held = self.held.get_or_insert_default();
         if let Some(mut rows) = whole {
             let later = rows.split_off(room_for(&rows).min(rows.len()));
-            say_beforehand(treaty, &rows);
-            treaty.demand(&columns(&rows));
+            send_options(api, &rows);
+            api.demand(&columns(&rows));
             *held = rows.into_iter().collect();
             self.touched = later.iter().map(|(key, _)| *key).collect();
             return !self.touched.is_empty();
         }
-        // Those that end come first.
+        // Removals come first.
         let ended = self.touched.iter().filter(|key| !wanted.contains_key(key));
         let ended = ended.filter_map(|key| held.get_key_value(key));
         let ended = ended.map(|(key, row)| (*key, Demand { count: 0, ..*row }));
@@ -109,27 +108,27 @@ impl Stated {
             };
         }
         if !rows.is_empty() {
-            say_beforehand(treaty, &rows);
-            treaty.change_demand(&columns(&rows));
+            send_options(api, &rows);
+            api.change_demand(&columns(&rows));
         }
         !self.touched.is_empty()
     }
 }
 
-/// Says of rows that are stated next which agents alone will do for them, among how many to choose,
-/// which tasks start together, and to which nobody is to give way.
-fn say_beforehand(treaty: &dyn Treaty, rows: &[(u64, Demand)]) {
+/// Sends the options of the rows that follow: their pinned agents, their numbers of choices, their
+/// gangs, and which of them must not preempt.
+fn send_options(api: &dyn SchedulerApi, rows: &[(u64, Demand)]) {
     let named = rows
         .iter()
         .filter_map(|(key, row)| Some((*key, row.agent?)));
     let (keys, agents): (Vec<u64>, Vec<u32>) = named.unzip();
     if !keys.is_empty() {
-        treaty.demand_agent(&keys, &agents);
+        api.demand_agent(&keys, &agents);
     }
     let choosing = rows.iter().filter(|(_, row)| row.choices > 0);
     let (keys, most): (Vec<u64>, Vec<u32>) = choosing.map(|(key, row)| (*key, row.choices)).unzip();
     if !keys.is_empty() {
-        treaty.demand_choices(&keys, &most);
+        api.demand_choices(&keys, &most);
     }
     let together = rows
         .iter()
@@ -138,12 +137,12 @@ fn say_beforehand(treaty: &dyn Treaty, rows: &[(u64, Demand)]) {
     if !keys.is_empty() {
         let min: Vec<u32> = together.iter().map(|gang| gang.min).collect();
         let until: Vec<u64> = together.iter().map(|gang| gang.until).collect();
-        treaty.demand_together(&keys, &min, &until);
+        api.demand_together(&keys, &min, &until);
     }
     let sparing = rows.iter().filter(|(_, row)| row.spares_others);
     let keys: Vec<u64> = sparing.map(|(key, _)| *key).collect();
     if !keys.is_empty() {
-        treaty.demand_sparing(&keys);
+        api.demand_sparing(&keys);
     }
 }
 

@@ -1,5 +1,5 @@
-//! The functions that the kernel gives to a scheduler, as a trait: the sandbox's imports behind it
-//! in a component, a stage in native tests.
+//! The kernel's functions as a trait. A component implements it with the sandbox's imports, and a
+//! native test with a stage.
 
 use std::collections::BTreeMap;
 
@@ -12,16 +12,16 @@ use crate::columns::{
     TaskColumns, VolumeColumns, WorkloadColumns,
 };
 use crate::draft::Draft;
+use crate::operation_columns::{DemandColumns, EnvironmentColumns, LaunchColumns, SizeColumns};
 use crate::rows::Endpoint;
-use crate::wishes::{DemandColumns, EnvironmentColumns, LaunchColumns, SizeColumns};
 
-/// Of as many tasks or agents something is told at once.
+/// The most tasks or agents in one call.
 const MOST_AT_ONCE: usize = 4096;
 
-/// The imported functions of `wit/`, one to one, but for those of `clock` whose answers `turn` is
-/// handed; see there for what each promises.
+/// The imported functions of `wit/`, which documents them. It omits those of `clock` whose results
+/// `turn` receives as arguments.
 #[expect(missing_docs, reason = "each function is documented in wit/")]
-pub trait Treaty {
+pub trait SchedulerApi {
     fn workloads(&self, page: u32) -> WorkloadColumns;
     fn workload_spec(&self, workload: u64, generation: u64) -> Option<String>;
     fn workload_name(&self, workload: u64) -> Option<String>;
@@ -57,7 +57,7 @@ pub trait Treaty {
     fn launch_resources(&self, columns: &SizeColumns);
     fn kill(&self, group: &[u32], task: &[u64], reason: &[u32]);
     fn forget(&self, group: &[u32], task: &[u64]);
-    #[expect(clippy::too_many_arguments, reason = "the treaty's own shape")]
+    #[expect(clippy::too_many_arguments, reason = "as in the scheduler API")]
     fn set_status(
         &self,
         group: u32,
@@ -101,7 +101,7 @@ pub trait Treaty {
 #[derive(Debug, Clone, Copy, Default)]
 pub struct Imports;
 
-impl Treaty for Imports {
+impl SchedulerApi for Imports {
     fn workloads(&self, page: u32) -> WorkloadColumns {
         tables::workloads(page)
     }
@@ -303,10 +303,10 @@ impl Treaty for Imports {
     }
 }
 
-/// What can be read by call, beside the rows.
+/// The data that is read on demand, unlike the rows.
 #[derive(Clone, Copy)]
 pub struct Reads<'a> {
-    pub(crate) treaty: &'a dyn Treaty,
+    pub(crate) api: &'a dyn SchedulerApi,
     pub(crate) draft: Option<&'a Draft>,
 }
 
@@ -318,47 +318,44 @@ impl std::fmt::Debug for Reads<'_> {
 
 impl<'a> Reads<'a> {
     /// Reads through the given functions.
-    pub fn new(treaty: &'a dyn Treaty) -> Self {
-        Self {
-            treaty,
-            draft: None,
-        }
+    pub fn new(api: &'a dyn SchedulerApi) -> Self {
+        Self { api, draft: None }
     }
 
-    /// The normalised specification of one of the last ten generations.
+    /// The normalized specification of one of the last ten generations.
     pub fn spec(&self, workload: u64, generation: u64) -> Option<Value> {
-        let text = self.treaty.workload_spec(workload, generation)?;
+        let text = self.api.workload_spec(workload, generation)?;
         serde_json::from_str(&text).ok()
     }
 
     /// Whether the kernel still knows the workload.
     pub fn is_known(&self, workload: u64) -> bool {
-        self.treaty.workload_name(workload).is_some()
+        self.api.workload_name(workload).is_some()
     }
 
-    /// The workload's name, for messages; its number where it has none any more.
+    /// The workload's name, for messages; its number if it is no longer known.
     pub fn name(&self, workload: u64) -> String {
-        self.treaty
+        self.api
             .workload_name(workload)
             .unwrap_or_else(|| format!("wkl_{workload}"))
     }
 
     /// How a task ended, for messages: `exited with status 1`.
     pub fn end_of(&self, task: u64) -> Option<String> {
-        self.treaty.task_end(task)
+        self.api.task_end(task)
     }
 
-    /// Where tasks can be reached, in their order and that of the names of their ports: a row for
-    /// each port. It is known from their launch until they have ended.
+    /// The endpoints of tasks, one per port, ordered by task and port name. They are known from a
+    /// task's launch until it terminates.
     pub fn endpoints(&self, tasks: &[u64]) -> Vec<Endpoint> {
         let parts = tasks.chunks(MOST_AT_ONCE);
-        let parts = parts.map(|tasks| self.treaty.task_endpoints(tasks));
+        let parts = parts.map(|tasks| self.api.task_endpoints(tasks));
         parts.flat_map(columns::endpoints).collect()
     }
 
     /// The agent's attributes, name and value.
     pub fn attributes(&self, agent: u32) -> Vec<(String, String)> {
-        self.treaty.agent_attributes(agent).unwrap_or_default()
+        self.api.agent_attributes(agent).unwrap_or_default()
     }
 
     /// What is free of each device of a resource on these agents, such as `gpus`, in thousandths.
@@ -366,7 +363,7 @@ impl<'a> Reads<'a> {
     pub fn devices(&self, agents: &[u32], name: &str) -> BTreeMap<u32, Vec<u64>> {
         let mut devices: BTreeMap<u32, Vec<u64>> = BTreeMap::new();
         for agents in agents.chunks(MOST_AT_ONCE) {
-            let rows = self.treaty.agent_devices(agents, name);
+            let rows = self.api.agent_devices(agents, name);
             for (agent, free) in rows.agent.into_iter().zip(rows.free) {
                 devices.entry(agent).or_default().push(free);
             }
@@ -374,12 +371,12 @@ impl<'a> Reads<'a> {
         devices
     }
 
-    /// The ids of the same devices, in the same order: what tasks are told of those they get.
+    /// The IDs of the same devices, in the same order, as tasks receive them.
     pub fn device_ids(&self, agents: &[u32], name: &str) -> BTreeMap<u32, Vec<String>> {
         let mut ids: BTreeMap<u32, Vec<String>> = BTreeMap::new();
         for agents in agents.chunks(MOST_AT_ONCE) {
-            let whose = self.treaty.agent_devices(agents, name).agent;
-            let told = self.treaty.agent_device_ids(agents, name);
+            let whose = self.api.agent_devices(agents, name).agent;
+            let told = self.api.agent_device_ids(agents, name);
             for (agent, id) in whose.into_iter().zip(told) {
                 ids.entry(agent).or_default().push(id);
             }
@@ -387,9 +384,8 @@ impl<'a> Reads<'a> {
         ids
     }
 
-    /// The slots of a workload whose volumes are there, of those that a template asks for, each
-    /// with the only agent that its task can go to; absent: none for now. Demand for such a slot
-    /// names that agent.
+    /// The slots of a workload that have the volumes of a template, each with the only agent that
+    /// its task can use, or none for now. Demand for such a slot names that agent.
     pub fn volumes(
         &self,
         workload: u64,
@@ -398,7 +394,7 @@ impl<'a> Reads<'a> {
     ) -> BTreeMap<u32, Option<u32>> {
         let mut slots = BTreeMap::new();
         for page in 0.. {
-            let rows = self.treaty.volumes(workload, generation, template, page);
+            let rows = self.api.volumes(workload, generation, template, page);
             if rows.slot.is_empty() {
                 break;
             }
@@ -409,13 +405,13 @@ impl<'a> Reads<'a> {
         slots
     }
 
-    /// The agents on which a task of a workload's first template belongs where each is to have
-    /// one, in order, each with whether it takes tasks now.
+    /// The eligible agents for a workload's first template, in order, each with whether it accepts
+    /// tasks now.
     pub fn suitable(&self, workload: u64, generation: u64) -> Vec<(u32, bool)> {
         let mut agents: Vec<(u32, bool)> = Vec::new();
         loop {
             let after = agents.last().map_or(0, |(agent, _)| *agent);
-            let rows = self.treaty.suitable_agents(workload, generation, 0, after);
+            let rows = self.api.suitable_agents(workload, generation, 0, after);
             if rows.agent.is_empty() {
                 return agents;
             }
@@ -424,49 +420,48 @@ impl<'a> Reads<'a> {
         }
     }
 
-    /// Whether an agent suits one of a workload's templates, and takes tasks now.
+    /// Whether an agent is eligible for one of a workload's templates, and accepts tasks now.
     pub fn takes(&self, agent: u32, workload: u64, generation: u64, template: u32) -> bool {
         let before = agent.saturating_sub(1);
         let rows = self
-            .treaty
+            .api
             .suitable_agents(workload, generation, template, before);
         rows.agent.first() == Some(&agent)
             && rows.suitable_flags.first().is_some_and(|it| it & 1 != 0)
     }
 
-    /// The framework's `spec.config`; null where there is none.
+    /// The framework's `spec.config`; null if there is none.
     pub fn config(&self) -> Value {
-        serde_json::from_str(&self.treaty.config()).unwrap_or(Value::Null)
+        serde_json::from_str(&self.api.config()).unwrap_or(Value::Null)
     }
 
-    /// One of the seat's own pairs; writes of the same turn are seen.
+    /// An entry of the seat's state, including the writes of this turn.
     pub fn state(&self, key: &str) -> Option<Vec<u8>> {
         let held = self.draft.and_then(|draft| draft.get(key));
-        held.unwrap_or_else(|| self.treaty.get(key))
+        held.unwrap_or_else(|| self.api.get(key))
     }
 
-    /// Keys of the seat's own pairs that begin with `prefix`, in order, after `after`; 1,024 at the
-    /// most.
+    /// Up to 1,024 keys of the seat's state that begin with `prefix`, in order, after `after`.
     pub fn keys(&self, prefix: &str, after: &str) -> Vec<String> {
         match self.draft {
-            Some(draft) => draft.list(self.treaty, prefix, after),
-            None => self.treaty.list(prefix, after),
+            Some(draft) => draft.list(self.api, prefix, after),
+            None => self.api.list(prefix, after),
         }
     }
 
-    /// How many bytes the seat's own pairs may still grow by; what goes beyond is refused.
+    /// The free bytes of the seat's state. Writes beyond them are refused.
     pub fn state_left(&self) -> u64 {
-        self.treaty.state_left()
+        self.api.state_left()
     }
 
     /// One of the kernel's limits by its name, such as `operations`; `wit/limits.wit` lists them.
     pub fn limit(&self, name: &str) -> Option<u64> {
-        let mut limits = self.treaty.limits().into_iter();
+        let mut limits = self.api.limits().into_iter();
         limits.find_map(|(other, limit)| (other == name).then_some(limit))
     }
 
     /// Wall time in ms since 1970-01-01 UTC, for calendars; it may go back.
     pub fn wall(&self) -> u64 {
-        self.treaty.wall()
+        self.api.wall()
     }
 }

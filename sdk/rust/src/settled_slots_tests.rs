@@ -40,7 +40,7 @@ fn task(id: u64, agent: u32, version: u64, now: u64) -> Task {
     }
 }
 
-/// What a turn's wishes come to. Some are refused, and some tasks fail.
+/// Applies a turn's operations. Some are refused, and some tasks fail.
 fn carry_out(asked: &Asked, wanted: &[u32], tasks: &[&Task], now: u64) -> Vec<(Task, bool)> {
     let mut rows = Vec::new();
     for mut task in tasks.iter().copied().cloned() {
@@ -84,7 +84,7 @@ fn roll(update: Value) {
             stage.take()
         });
         assert_eq!(sparing, whole, "at {now}");
-        // The first would end all tasks if it asked again; the second has to look at all.
+        // The first would stop all tasks if it read its agents again. The second checks every slot.
         let [(runner, first), (_, second)] = &mut seats;
         first.suitable.clear();
         second.workloads = vec![row.clone()];
