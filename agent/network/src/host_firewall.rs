@@ -13,7 +13,7 @@ use std::process::Command;
 use ipnet::Ipv4Net;
 
 use crate::error::{NetworkError, during};
-use crate::firewall::find_program;
+use crate::nftables::find_program;
 use crate::subnet::INTERFACE;
 
 /// The rules of one agent. Its methods block.

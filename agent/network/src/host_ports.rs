@@ -8,12 +8,10 @@ use std::path::Path;
 use socket2::Socket;
 
 use crate::conntrack::UDP;
-use crate::container_table::table_name;
-use crate::firewall::is_port_table;
 use crate::network::{PortMapping, PortScope};
-use crate::nfnetlink::{self, Attributes, Family, attribute};
+use crate::nfnetlink::{self, Attributes, attribute};
+use crate::nftables::{Kind, TABLE, TableId};
 use crate::routes::is_local;
-use crate::ruleset::{TABLE, table_names};
 
 const GET_ELEMENTS: u16 = 0xa0d;
 const SET: u16 = 2;
@@ -43,10 +41,7 @@ impl HostPorts {
     /// The caller lacks `CAP_NET_ADMIN`.
     pub fn read() -> io::Result<Self> {
         let (socket, mut all) = (nfnetlink::open()?, Self::default());
-        for table in table_names(Family::Ip)?
-            .into_iter()
-            .filter(|it| is_port_table(it))
-        {
+        for table in Kind::Containers.names()? {
             let addresses = elements(&socket, &table, "addresses", |it| {
                 it.get(KEY)?.get(VALUE)?.address()
             })?;
@@ -74,11 +69,11 @@ impl HostPorts {
     /// # Errors
     /// The caller lacks `CAP_NET_ADMIN`.
     pub fn of_agent(data_dir: &Path) -> io::Result<Vec<(Ipv4Addr, PortMapping)>> {
-        Self::of_table(&table_name(data_dir))
+        Self::of_table(TableId::of(Kind::Containers, data_dir))
     }
 
-    pub(crate) fn of_table(table: &str) -> io::Result<Vec<(Ipv4Addr, PortMapping)>> {
-        let socket = nfnetlink::open()?;
+    pub(crate) fn of_table(id: TableId) -> io::Result<Vec<(Ipv4Addr, PortMapping)>> {
+        let (socket, table) = (nfnetlink::open()?, &id.to_string());
         let keys = |set| elements(&socket, table, set, host_port).map(BTreeSet::from_iter);
         // Read twice, so that a port which is being added or removed never looks public.
         let mut restricted = keys("restricted")?;

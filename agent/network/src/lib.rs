@@ -10,12 +10,11 @@
 //! interface is named after the address, which makes its creation the address allocation, also
 //! among several agents on one host. *Caveats*: IPv4 only. IP forwarding is enabled and stays so.
 //!
-//! Start with [`Network`]. Virtual IPs share [`Ruleset`], [`Netlink`] and [`HostPorts`].
+//! Start with [`Network`]. All of Kelson's firewall rules, also those of the proxy, are in
+//! [`nftables`]. Virtual IPs also use [`Netlink`] and [`HostPorts`].
 
 mod conntrack;
-mod container_table;
 mod error;
-mod firewall;
 mod host_firewall;
 mod host_ports;
 mod marks;
@@ -23,6 +22,7 @@ mod netlink;
 mod netns;
 mod network;
 mod nfnetlink;
+pub mod nftables;
 mod node_filter;
 mod offline;
 mod origin;
@@ -31,7 +31,6 @@ mod port_filter;
 mod resolver;
 mod rootless;
 mod routes;
-mod ruleset;
 mod slirp;
 mod socket_abort;
 mod subnet;
@@ -39,20 +38,18 @@ mod syn_log;
 mod syn_packet;
 mod sysctl;
 mod tunnel;
-mod twin;
 mod veth;
 
 pub use conntrack::TrackedFlow;
 pub use conntrack::delete_flows;
 pub use conntrack::{StaleFlows, find_flows};
-pub use container_table::agent_id;
 pub use error::NetworkError;
-pub use firewall::check;
 pub use host_firewall::HostFirewall;
 pub use host_ports::HostPorts;
 pub use netlink::{Netlink, NextHop};
 pub use netns::Netns;
 pub use network::{Network, PortMapping, PortScope, Published, ROOTLESS_MTU};
+pub use nftables::{Integrity, agent_id, check, lists_twin};
 pub use node_filter::NodeFilter;
 pub use offline::set_up_offline;
 pub use origin::Origin;
@@ -60,7 +57,6 @@ pub use orphans::release_orphaned_ports;
 pub use port_filter::{BoundPort, PortFilter};
 pub use resolver::{cluster_nsswitch_conf, cluster_resolv_conf, resolv_conf};
 pub use routes::{HostRoute, is_local, local_addresses, uplink_mtu};
-pub use ruleset::{Integrity, Ruleset};
 pub use slirp::{SHARED_SLIRP_OPTION, SLIRP_INTERFACE, kill_slirp, probe_slirp};
 pub use socket_abort::abort_socket;
 pub use subnet::Subnet;
@@ -68,5 +64,4 @@ pub use syn_log::SynLog;
 pub use syn_packet::{PacketSender, Syn};
 pub use sysctl::keep_half_closed_connections;
 pub use tunnel::{Encrypted, Key, Tunnel, TunnelPeer, TunnelSpec, public_key};
-pub use twin::lists_twin;
 pub use veth::{Sandbox, interface_of};

@@ -14,5 +14,5 @@ pub(crate) const PROBE_MARK: u32 = 0x0800_0000;
 pub(crate) const CUT_MARK: u32 = 0x1000_0000;
 /// On both: a rootless agent's proxy has opened the connection with the address of a client.
 pub(crate) const RELAYED_MARK: u32 = 0x2000_0000;
-/// On both; see `tunnel/table.rs`.
+/// On both; see `nftables/rules/tunnel.rs`.
 pub(crate) const TUNNEL_MARK: u32 = 0x4000_0000;

@@ -2,31 +2,30 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{Ipv4Addr, SocketAddrV4};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use serde::{Deserialize, Serialize};
 
 use crate::conntrack::delete_flows;
-use crate::container_table::{HostPort, Table, agent_id, table_name};
 use crate::error::{NetworkError, during};
 use crate::netlink::Veth;
 use crate::netns::Netns;
+use crate::nftables::rules::containers::{self, HostPort, Settings};
+use crate::nftables::{Integrity, Kind, Table, TableId, Transaction, agent_id};
 use crate::routes::{is_local, uplink_mtu};
-use crate::ruleset::{Integrity, Ruleset};
 use crate::subnet::Subnet;
 use crate::sysctl::{enable_forwarding, keep_half_closed_connections};
 use crate::veth::{PROCESS_GROUP, Pair, Sandbox};
 
-/// Bytes of nftables notifications that can wait for the next repair.
-const BACKLOG: usize = 1 << 20;
 /// Of WireGuard, which exceeds that of VXLAN. Running containers thus fit either tunnel.
 const TUNNEL_OVERHEAD: u32 = 60;
 /// slirp4netns ends each connection and opens its own, so the uplink does not limit its packets.
 pub const ROOTLESS_MTU: u32 = 65_520;
-/// Without root, `nft` cannot send more than about 200 kB at once.
-const ROOTLESS_TRANSACTION_LINES: usize = 1000;
+/// Without root, `nft` cannot send more than about 200 kB at once. A transaction ends after this
+/// many ports, each of which has up to three elements.
+const ROOTLESS_PORTS: usize = 500;
 
 /// Who can connect to a host port.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -79,7 +78,8 @@ pub struct Published {
 /// rebuilt from the desired mappings.
 #[derive(Debug)]
 pub struct Network {
-    table: Table,
+    settings: Settings,
+    data_dir: PathBuf,
     id: u32,
     router: Netns,
     /// Addresses rotate, so that stale connections rarely reach a new container.
@@ -93,7 +93,7 @@ pub struct Network {
 
 #[derive(Debug)]
 struct Applied {
-    rules: Ruleset,
+    table: Table,
     /// `None` if the table must be rebuilt.
     ports: Option<BTreeMap<HostPort, PortScope>>,
     /// Where they are published; `None` for all local addresses.
@@ -130,8 +130,8 @@ impl Network {
     pub fn new(owner: &Path, host: Option<Ipv4Addr>, subnet: Subnet) -> Self {
         let id = agent_id(owner);
         Self {
-            table: Table {
-                name: table_name(owner),
+            data_dir: owner.to_owned(),
+            settings: Settings {
                 host,
                 subnet,
                 is_rootless: false,
@@ -148,7 +148,7 @@ impl Network {
     /// Puts the veth pairs, routes and rules into another namespace than the host's.
     #[must_use]
     pub fn within(mut self, router: Netns) -> Self {
-        (self.table.is_rootless, self.router) = (!router.is_host(), router);
+        (self.settings.is_rootless, self.router) = (!router.is_host(), router);
         self
     }
 
@@ -189,7 +189,7 @@ impl Network {
         assigned: Option<Ipv4Addr>,
         is_process: bool,
     ) -> Result<Ipv4Addr, NetworkError> {
-        let subnet = self.table.subnet;
+        let subnet = self.settings.subnet;
         if lock(&self.applied)
             .as_ref()
             .is_none_or(|it| it.ports.is_none())
@@ -224,7 +224,7 @@ impl Network {
     }
 
     fn add_in_subnet(&self, pair: &Pair) -> Result<Ipv4Addr, NetworkError> {
-        let subnet = self.table.subnet;
+        let subnet = self.settings.subnet;
         for _ in 0..subnet.capacity() {
             let address = subnet.address(self.next.fetch_add(1, Ordering::Relaxed));
             if pair.try_add(address)? {
@@ -235,10 +235,10 @@ impl Network {
     }
 
     fn mtu(&self) -> Result<u32, NetworkError> {
-        if self.table.is_rootless {
+        if self.settings.is_rootless {
             return Ok(ROOTLESS_MTU);
         }
-        let uplink = uplink_mtu(self.table.host).map_err(during("read the uplink's MTU"))?;
+        let uplink = uplink_mtu(self.settings.host).map_err(during("read the uplink's MTU"))?;
         Ok(uplink.saturating_sub(TUNNEL_OVERHEAD))
     }
 
@@ -278,7 +278,7 @@ impl Network {
         let (mut applied, mut desired) = (lock(&self.applied), lock(&self.desired));
         (*applied, *desired) = Default::default();
         if running.is_empty() {
-            return self.router.run(|| Ruleset::delete(&self.table.name));
+            return self.router.run(|| Table::delete(self.table_id()));
         }
         for (task, published) in running {
             desired.insert(task, published);
@@ -306,47 +306,52 @@ impl Network {
         Ok(self.has_drifted.swap(false, Ordering::Relaxed))
     }
 
+    fn table_id(&self) -> TableId {
+        TableId::new(Kind::Containers, self.id)
+    }
+
     fn sync(&self) -> Result<(), NetworkError> {
-        let (mut applied, table) = (lock(&self.applied), &self.table.name);
+        let mut applied = lock(&self.applied);
         let Applied {
-            rules,
+            table,
             ports,
             addresses,
         } = match &mut *applied {
             Some(applied) => applied,
             none => none.insert(Applied {
-                rules: self.router.run(|| Ruleset::watch(table, BACKLOG))?,
+                table: self
+                    .router
+                    .run(|| Table::open(self.table_id(), &self.data_dir))?,
                 ports: None,
                 addresses: None,
             }),
         };
         if let Some(ports) = ports {
-            match rules.integrity() {
-                Integrity::Intact => match self
-                    .router
-                    .run(|| self.apply_changes(ports, addresses.as_deref(), |it| rules.update(it)))
-                {
-                    Ok(()) => return Ok(()),
-                    Err(error) => tracing::warn!(%error, "rebuilding the nftables table"),
-                },
-                Integrity::Unknown => tracing::info!(table, "missed nftables events; rebuilding"),
-                Integrity::Changed => {
-                    tracing::warn!(table, "restoring a changed nftables table");
-                    self.has_drifted.store(true, Ordering::Relaxed);
+            match table.check() {
+                Integrity::Intact => {
+                    let update =
+                        |all: &[Transaction]| all.iter().try_for_each(|it| table.update(it));
+                    let updated = || self.apply_changes(ports, addresses.as_deref(), update);
+                    match self.router.run(updated) {
+                        Ok(()) => return Ok(()),
+                        Err(error) => tracing::warn!(%error, "rebuilding the nftables table"),
+                    }
                 }
+                Integrity::Unknown => {}
+                Integrity::Changed => self.has_drifted.store(true, Ordering::Relaxed),
             }
         }
-        (*ports, *addresses) = (None, self.table.addresses());
+        (*ports, *addresses) = (None, self.settings.addresses());
         *ports = Some(
             self.router
-                .run(|| self.rebuild(rules, addresses.as_deref()))?,
+                .run(|| self.rebuild(table, addresses.as_deref()))?,
         );
         Ok(())
     }
 
     fn rebuild(
         &self,
-        rules: &mut Ruleset,
+        table: &mut Table,
         addresses: Option<&[Ipv4Addr]>,
     ) -> Result<BTreeMap<HostPort, PortScope>, NetworkError> {
         let mut desired = lock(&self.desired);
@@ -354,16 +359,8 @@ impl Network {
         desired.changed.extend(all);
         drop(desired);
         let mut ports = BTreeMap::new();
-        self.apply_changes(&mut ports, addresses, |script| {
-            let limit = if self.table.is_rootless {
-                ROOTLESS_TRANSACTION_LINES
-            } else {
-                usize::MAX
-            };
-            let lines = Vec::from_iter(script.split_inclusive('\n'));
-            let mut parts = lines.chunks(limit).map(|it| it.concat());
-            rules.replace(&(self.table.define(addresses) + &parts.next().unwrap_or_default()))?;
-            parts.try_for_each(|it| rules.update(&it))
+        self.apply_changes(&mut ports, addresses, |all| {
+            table.install(&self.settings.define(addresses), all)
         })?;
         keep_half_closed_connections();
         enable_forwarding()?;
@@ -374,26 +371,36 @@ impl Network {
         &self,
         applied: &mut BTreeMap<HostPort, PortScope>,
         addresses: Option<&[Ipv4Addr]>,
-        run: impl FnOnce(&str) -> Result<(), NetworkError>,
+        run: impl FnOnce(&[Transaction]) -> Result<(), NetworkError>,
     ) -> Result<(), NetworkError> {
-        let (mut script, mut udp) = (String::new(), BTreeMap::new());
+        let (mut transactions, mut udp) = (Vec::new(), BTreeMap::new());
         let mut desired = lock(&self.desired);
-        for port in std::mem::take(&mut desired.changed) {
-            let (old, new) = (applied.remove(&port), desired.ports.get(&port).copied());
-            if let Some(scope) = old {
-                script += &self.table.unmap(port, scope);
+        let changed = Vec::from_iter(std::mem::take(&mut desired.changed));
+        let limit = match self.settings.is_rootless {
+            true => ROOTLESS_PORTS,
+            false => usize::MAX,
+        };
+        for part in changed.chunks(limit) {
+            let mut change = Transaction::default();
+            for &port in part {
+                let (old, new) = (applied.remove(&port), desired.ports.get(&port).copied());
+                if let Some(scope) = old {
+                    containers::unmap(&mut change, port, scope);
+                }
+                if let Some((_, target, scope)) = new {
+                    containers::map(&mut change, port, target, scope);
+                    applied.insert(port, scope);
+                }
+                if let ("udp", number) = port {
+                    let on_loopback =
+                        [old, new.map(|it| it.2)].contains(&Some(PortScope::Loopback));
+                    udp.insert(number, (new.map(|it| it.1), on_loopback));
+                }
             }
-            if let Some((_, target, scope)) = new {
-                script += &self.table.map(port, target, scope);
-                applied.insert(port, scope);
-            }
-            if let ("udp", number) = port {
-                let on_loopback = [old, new.map(|it| it.2)].contains(&Some(PortScope::Loopback));
-                udp.insert(number, (new.map(|it| it.1), on_loopback));
-            }
+            transactions.push(change);
         }
         drop(desired);
-        run(&script)?;
+        run(&transactions)?;
         let is_stale = |dialed: SocketAddrV4, reached| {
             let is_published =
                 || addresses.map_or_else(|| is_local(*dialed.ip()), |it| it.contains(dialed.ip()));

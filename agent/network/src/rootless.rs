@@ -15,25 +15,16 @@ use std::{fs, io};
 use rustix::process::geteuid;
 
 use crate::error::{NetworkError, during};
-use crate::firewall;
 use crate::marks::RELAYED_MARK;
 use crate::netlink::Netlink;
 use crate::netns::Netns;
+use crate::nftables;
 
 /// A symbolic link whose target identifies the namespace. Unlike a file, it needs no free block.
 const IDENTITY: &str = "network/namespace";
 const HOLDERS: &str = "network/holders";
 /// A shim's link, in the directory of its task.
 const SHIM_LINK: &str = "ns/router";
-
-/// Uses the parts of nftables that are separate modules of Linux, or missing in an old `nft`.
-const FEATURE_TEST: &str = "table ip kelson_test {
-        map ports { typeof ip daddr . numgen random mod 2 : ip daddr . tcp dport; }
-        chain a { type nat hook postrouting priority 0; ct mark 1 masquerade; }
-        chain b { type nat hook output priority 0; dnat to numgen random mod 1 map { 0 : 192.0.2.1 }; }
-        chain c { type filter hook output priority 0; fib saddr type local reject; }
-    }
-    delete table ip kelson_test\n";
 
 impl Netns {
     /// Returns the namespace that holds an agent's routes and rules: the host's for root, otherwise
@@ -93,11 +84,11 @@ impl Netns {
     /// # Errors
     /// `nft` is missing, or the host does not let unprivileged users configure a namespace.
     pub fn create_for_agent(data_dir: &Path) -> Result<Self, NetworkError> {
-        firewall::check()?;
+        nftables::check()?;
         let namespace = Self::create().map_err(during("create a network namespace"))?;
         namespace.run(|| {
             configure().map_err(during("configure a network namespace"))?;
-            firewall::apply(FEATURE_TEST)
+            nftables::check_features()
         })?;
         let record = || {
             namespace.register(data_dir)?;

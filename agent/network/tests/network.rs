@@ -9,10 +9,10 @@ use std::path::Path;
 use std::process::Command;
 use std::time::Duration;
 
+use kelson_agent_network::nftables::{Kind, Table, TableId};
 use kelson_agent_network::{
-    HostFirewall, Network, NetworkError, PortFilter, PortMapping, PortScope, Published, Ruleset,
-    Sandbox, Subnet, cluster_nsswitch_conf, cluster_resolv_conf, lists_twin,
-    release_orphaned_ports,
+    HostFirewall, Network, NetworkError, PortFilter, PortMapping, PortScope, Published, Sandbox,
+    Subnet, cluster_nsswitch_conf, cluster_resolv_conf, lists_twin, release_orphaned_ports,
 };
 use kelson_testkit::{Look, containers, wait_for};
 
@@ -187,22 +187,17 @@ fn a_persistent_table_outlives_its_owner_until_it_is_replaced_or_removed() {
     }
     let data_dir = sh("mktemp -d");
     let data_dir = Path::new(data_dir.trim());
+    let id = TableId::of(Kind::Policy, data_dir);
     let abandon = |chain: &str| {
-        let mut rules = Ruleset::watch("kelson_test", 1 << 20)
-            .unwrap()
-            .persistent(data_dir);
-        rules
-            .replace(&format!(
-                "table ip kelson_test {{ chain {chain} {{ }}; }}\n"
-            ))
-            .unwrap();
-        drop(rules);
+        let mut table = Table::open(id, data_dir).unwrap();
+        table.install(&format!("chain {chain} {{ }}"), &[]).unwrap();
+        drop(table);
         let chains = sh("nft flush ruleset; nft list ruleset | grep -o 'chain [a-z]*'");
         assert_eq!(chains, format!("chain {chain}\n"));
     };
     abandon("one");
     abandon("two");
-    Ruleset::delete("kelson_test").unwrap();
+    Table::delete(id).unwrap();
     assert_eq!(sh("nft list tables"), "");
     abandon("three");
     std::fs::remove_dir(data_dir).unwrap();

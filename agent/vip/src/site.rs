@@ -8,14 +8,14 @@ use std::net::Ipv4Addr;
 use std::path::{Path, PathBuf};
 
 use ipnet::Ipv4Net;
-use kelson_agent_network::{HostRoute, Netlink, Ruleset};
+use kelson_agent_network::nftables::rules::virtual_ips::NAME_SERVERS;
+use kelson_agent_network::nftables::{Kind, Table, TableId};
+use kelson_agent_network::{HostRoute, Netlink, NetworkError, agent_id};
 use rustix::process::geteuid;
 use serde::{Deserialize, Serialize};
 
 /// The top byte of a route's metric, which marks the routes of all agents.
 const METRIC_TAG: u32 = 0x4b;
-/// Link-local, and clear of the addresses that cloud providers use for their services.
-const NAME_SERVERS: Ipv4Net = Ipv4Net::new_assert(Ipv4Addr::new(169, 254, 64, 0), 18);
 
 /// Exists from the first need until [`remove`].
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -48,12 +48,16 @@ pub(crate) struct Site {
 impl Site {
     pub(crate) fn new(data_dir: &Path) -> Self {
         let data_dir = data_dir.canonicalize().unwrap_or_else(|_| data_dir.into());
-        let id = crc32c::crc32c(data_dir.as_os_str().as_encoded_bytes());
+        let id = agent_id(&data_dir);
         Self { data_dir, id }
     }
 
-    pub(crate) fn table(&self) -> String {
-        format!("kelson_vip_{:08x}", self.id)
+    pub(crate) fn table(&self, kind: Kind) -> TableId {
+        TableId::new(kind, self.id)
+    }
+
+    pub(crate) fn open_table(&self, kind: Kind) -> Result<Table, NetworkError> {
+        Table::open(self.table(kind), &self.data_dir)
     }
 
     /// The interface that leads to the relay.
@@ -127,7 +131,7 @@ impl Site {
             Netlink::open()?.delete_link(&self.link())?;
             self.prune_routes(|_| false)?;
             if kelson_agent_network::check().is_ok() {
-                Ruleset::delete(&self.table()).map_err(io::Error::other)?;
+                Table::delete(self.table(Kind::VirtualIps)).map_err(io::Error::other)?;
             }
         }
         match fs::remove_file(self.file("state.json")) {

@@ -8,18 +8,15 @@ use std::{fs, io};
 use ipnet::Ipv4Net;
 
 use super::spec::{TunnelSpec, device_name};
-use super::table;
 use super::wireguard::WireGuard;
-use crate::container_table::agent_id;
 use crate::error::{NetworkError, during};
 use crate::netlink::{Netlink, NextHop, unless};
+use crate::nftables::{Kind, Table, TableId, rules};
 use crate::routes::{HostRoute, is_local, uplink_mtu};
-use crate::ruleset::{Integrity, Ruleset};
 use crate::subnet::INTERFACE;
 
 /// The top byte of the metric of every tunnel's routes, and of the number of its routing table.
 const TAG: u32 = 0x4c;
-const BACKLOG: usize = 8 << 20;
 const VXLAN_OVERHEAD: u32 = 50;
 const WIREGUARD_OVERHEAD: u32 = 60;
 /// For a host without blocks: the reverse path filter rejects a device that has no address.
@@ -28,10 +25,8 @@ const PLACEHOLDER: Ipv4Addr = Ipv4Addr::new(169, 254, 63, 1);
 /// The tunnel of one agent's host. Its methods block.
 #[derive(Debug)]
 pub struct Tunnel {
-    table: String,
-    rules: Ruleset,
-    /// What the table and the device reflect; `None` if all of it must be set again.
-    filtered: Option<TunnelSpec>,
+    table: Table,
+    /// What the device reflects; `None` if all of it must be set again.
     linked: Option<TunnelSpec>,
 }
 
@@ -41,11 +36,8 @@ impl Tunnel {
     /// # Errors
     /// The caller lacks `CAP_NET_ADMIN`.
     pub fn new(data_dir: &Path) -> Result<Self, NetworkError> {
-        let table = table_name(data_dir);
         Ok(Self {
-            rules: Ruleset::watch(&table, BACKLOG)?.persistent(data_dir),
-            table,
-            filtered: None,
+            table: Table::open(TableId::of(Kind::Tunnel, data_dir), data_dir)?,
             linked: None,
         })
     }
@@ -116,7 +108,7 @@ impl Tunnel {
                 .and_then(|()| host.unroute_marked(metric(spec.id)))
                 .map_err(during("delete the old tunnel"))?;
         }
-        let mut has_drifted = self.filter(spec)?;
+        let mut has_drifted = self.table.sync(rules::tunnel::contents(spec))?;
         let routed = routes(spec.id).map_err(during("read the routes"))?;
         has_drifted |= old
             .take_if(|it| destinations(it) != routed || host.index_of(&name).is_err())
@@ -134,23 +126,6 @@ impl Tunnel {
         Ok(has_drifted)
     }
 
-    fn filter(&mut self, spec: &TunnelSpec) -> Result<bool, NetworkError> {
-        let (name, integrity) = (&self.table, self.rules.integrity());
-        let (definition, old) = (table::define(name, spec), self.filtered.take());
-        match old
-            .as_ref()
-            .filter(|it| integrity == Integrity::Intact && table::define(name, it) == definition)
-        {
-            Some(old) if old == spec => {}
-            Some(old) => self.rules.update(&table::changes(name, Some(old), spec))?,
-            None => self
-                .rules
-                .replace(&(definition + &table::changes(name, None, spec)))?,
-        }
-        self.filtered = Some(spec.clone());
-        Ok(old.is_some() && integrity == Integrity::Changed)
-    }
-
     /// Deletes an agent's table. With an ID, it first deletes that device and its routes.
     ///
     /// # Errors
@@ -166,12 +141,8 @@ impl Tunnel {
         };
         id.map_or(Ok(()), delete)
             .map_err(during("delete the tunnel"))?;
-        Ruleset::delete(&table_name(data_dir))
+        Table::delete(TableId::of(Kind::Tunnel, data_dir))
     }
-}
-
-fn table_name(data_dir: &Path) -> String {
-    format!("kelson_tunnel_{:08x}", agent_id(data_dir))
 }
 
 fn metric(id: u32) -> u32 {

@@ -14,8 +14,8 @@ use netlink_packet_route::rule::{RuleAction, RuleAttribute, RuleMessage};
 use netlink_packet_route::{AddressFamily, RouteNetlinkMessage as Request};
 
 use super::spec::TunnelSpec;
-use super::table::{MARK, SOURCE_PORTS};
 use crate::netlink::{Netlink, NextHop, named, route, unless};
+use crate::nftables::rules::tunnel::{MARK, SOURCE_PORTS};
 use crate::routes::is_local;
 
 const CREATE: u16 = NLM_F_CREATE | NLM_F_EXCL;

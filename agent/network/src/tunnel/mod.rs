@@ -5,8 +5,7 @@
 
 mod device;
 mod link;
-mod spec;
-mod table;
+pub(crate) mod spec;
 mod wireguard;
 
 pub use device::Tunnel;

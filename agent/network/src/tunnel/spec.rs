@@ -76,7 +76,7 @@ impl TunnelSpec {
         Ipv4Addr::from_bits(block.network().to_bits() | 1)
     }
 
-    pub(super) fn source(&self) -> Option<Ipv4Addr> {
+    pub(crate) fn source(&self) -> Option<Ipv4Addr> {
         self.blocks.first().map(Self::host_in)
     }
 
@@ -92,6 +92,6 @@ impl TunnelSpec {
     }
 }
 
-pub(super) fn device_name(id: u32) -> String {
+pub(crate) fn device_name(id: u32) -> String {
     format!("{INTERFACE}-{id:08x}")
 }

@@ -7,6 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::sync::Arc;
 
+use kelson_agent_network::nftables::Transaction;
 use kelson_model::id::TaskId;
 use kelson_model::policy::{Direction, Policy};
 use kelson_model::policy_check::{Identity, Owner, PolicyChange, TaskPort};
@@ -121,7 +122,7 @@ impl Compiler {
         self.tasks.insert(id, new);
     }
 
-    /// Makes the next script start from an empty table.
+    /// Makes the next transaction start from an empty table.
     pub(super) fn reset(&mut self) {
         (self.layers, self.memberships, self.items, self.installed) = Default::default();
         let addresses = self.local.iter().map(|it| &it.0);
@@ -132,8 +133,8 @@ impl Compiler {
         self.needs_cut |= !self.policies.is_empty();
     }
 
-    /// Returns the script for the changes since the last call.
-    pub(super) fn script(&mut self, table: &str) -> String {
+    /// Returns the changes since the last call.
+    pub(super) fn take_changes(&mut self) -> Transaction {
         while let Some(part) = self.dirty.pop_first() {
             let output = match &part {
                 Part::Topology => self.topology.compile(),
@@ -150,7 +151,7 @@ impl Compiler {
                 self.dirty.extend(tasks.copied().map(Part::Task));
             }
         }
-        self.installed.advance(table, &mut self.items)
+        self.installed.advance(&mut self.items)
     }
 
     fn compile_guard(&mut self, address: IpAddr) -> Output {

@@ -12,7 +12,9 @@ use std::{fs, io};
 
 use kelson_agent_catalog::{Catalog, Changed, Watch};
 use kelson_agent_ingress::BackendSockets;
-use kelson_agent_network::{Integrity, Netlink, Netns, Origin, Ruleset, agent_id, interface_of};
+use kelson_agent_network::nftables::rules::policy;
+use kelson_agent_network::nftables::{Kind, Table, TableId};
+use kelson_agent_network::{Integrity, Netlink, Netns, Origin, interface_of};
 use kelson_backoff::Backoff;
 use kelson_model::id::TaskId;
 use kelson_model::policy::ENFORCEMENT_PROBLEM;
@@ -24,9 +26,9 @@ use tokio::task::block_in_place;
 use tokio::time::{sleep, timeout};
 
 use super::compiler::Compiler;
+use super::flows;
 use super::orphans::{Orphans, local_records};
 use super::topology::Topology;
-use super::{flows, table};
 use crate::directory::Directory;
 
 const INSPECTION_INTERVAL: Duration = Duration::from_secs(1);
@@ -34,7 +36,6 @@ const INSPECTION_INTERVAL: Duration = Duration::from_secs(1);
 const CONFIRM_TIMEOUT: Duration = Duration::from_secs(25);
 /// Entering a namespace costs a process.
 const SOCKET_BATCH: usize = 32;
-const BACKLOG: usize = 32 << 20;
 /// Exists in the proxy's directory while the table may, and holds the local records as JSON.
 const MARKER: &str = "policy";
 
@@ -56,17 +57,13 @@ pub struct Enforcer {
 struct Worker {
     compiler: Compiler,
     orphans: Orphans,
-    rules: Option<Ruleset>,
+    table: Option<Table>,
     is_current: bool,
     is_retired: bool,
     /// The content of the marker.
     saved: Option<Vec<PolicyChange>>,
     has_save_failed: bool,
     inspected: Option<Instant>,
-}
-
-fn table_name(data_dir: &Path) -> String {
-    format!("kelson_policy_{:08x}", agent_id(data_dir))
 }
 
 /// Deletes the table of an agent whose tasks and proxy have ended. Blocks.
@@ -96,6 +93,10 @@ impl Enforcer {
 
     fn worker(&self) -> MutexGuard<'_, Worker> {
         self.worker.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn table_id(&self) -> TableId {
+        TableId::of(Kind::Policy, &self.data_dir)
     }
 
     fn marker(&self) -> PathBuf {
@@ -153,14 +154,14 @@ impl Enforcer {
     fn install(&self, worker: &mut Worker) -> io::Result<()> {
         let Worker {
             compiler,
-            rules,
+            table,
             is_current,
             saved,
             orphans,
             has_save_failed,
             ..
         } = worker;
-        let is_needed = rules.is_some()
+        let is_needed = table.is_some()
             || !compiler.local.is_empty()
             || !compiler.topology.peers.is_empty()
             || self.marker().exists();
@@ -172,14 +173,12 @@ impl Enforcer {
         else {
             return Ok(());
         };
-        let name = table_name(&self.data_dir);
-        let rules = match rules {
-            Some(rules) => rules,
-            None => rules.insert(
+        let table = match table {
+            Some(table) => table,
+            None => table.insert(
                 netns
-                    .enter(|| Ruleset::watch(&name, BACKLOG))?
-                    .map_err(io::Error::other)?
-                    .persistent(&self.data_dir),
+                    .enter(|| Table::open(self.table_id(), &self.data_dir))?
+                    .map_err(io::Error::other)?,
             ),
         };
         if !orphans.is_empty() {
@@ -200,28 +199,20 @@ impl Enforcer {
                 tracing::warn!(%error, "cannot save the policies of local tasks; retrying");
             }
         }
-        let integrity = rules.integrity();
-        if integrity == Integrity::Changed {
-            tracing::warn!(table = name, "restoring a changed nftables table");
-        }
-        // In a rootless agent's namespace, only Kelson's own transactions overflow the queue.
-        let is_intact =
-            integrity == Integrity::Intact || integrity == Integrity::Unknown && !netns.is_host();
-        let mut definition = (!(std::mem::take(is_current) && is_intact)).then(|| {
+        let is_intact = std::mem::take(is_current) && table.check() == Integrity::Intact;
+        if !is_intact {
             compiler.reset();
-            table::define(&name)
-        });
-        let scripts = match netns.is_host() {
-            true => vec![compiler.script(&name)],
-            false => table::split(&name, compiler.script(&name)),
+        }
+        let changes = match netns.is_host() {
+            true => vec![compiler.take_changes()],
+            false => compiler.take_changes().split(policy::PAUSED),
         };
-        for script in scripts {
-            let applied = match definition.take() {
-                Some(it) => netns.enter(|| rules.replace(&(it + &script)))?,
-                None if script.is_empty() => Ok(()),
-                None => netns.enter(|| rules.update(&script))?,
+        if !is_intact || changes.iter().any(|it| !it.is_empty()) {
+            let apply = || match is_intact {
+                true => changes.iter().try_for_each(|it| table.update(it)),
+                false => table.install(&policy::define(), &changes),
             };
-            applied.map_err(io::Error::other)?;
+            netns.enter(apply)?.map_err(io::Error::other)?;
         }
         *is_current = true;
         if compiler.needs_cut {
@@ -276,14 +267,14 @@ impl Enforcer {
     pub(crate) fn retire(&self) -> bool {
         let mut worker = self.worker();
         worker.is_retired = true;
-        worker.rules.take().is_some()
+        worker.table.take().is_some()
     }
 
     /// Deletes the table. Blocks.
     pub(crate) fn remove(&self) {
         let exists = self.retire() | fs::remove_file(self.marker()).is_ok();
         if let Some(netns) = self.netns.as_ref().filter(|_| exists) {
-            let deleted = netns.enter(|| Ruleset::delete(&table_name(&self.data_dir)));
+            let deleted = netns.enter(|| Table::delete(self.table_id()));
             if let Err(error) = deleted.and_then(|it| it.map_err(io::Error::other)) {
                 tracing::warn!(%error, "cannot delete the policy table");
             }

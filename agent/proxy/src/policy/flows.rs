@@ -5,6 +5,7 @@ use std::io;
 use std::net::IpAddr;
 use std::path::Path;
 
+use kelson_agent_network::nftables::rules::virtual_ips::NAME_SERVERS;
 use kelson_agent_network::{Netns, Origin, TrackedFlow, abort_socket, is_local};
 use kelson_agent_vip::ContainerNetwork;
 use kelson_model::policy::Direction;
@@ -12,7 +13,6 @@ use kelson_model::policy_check::{Directory, Flow, Verdict};
 use kelson_model::template::Protocol;
 
 use super::compiler::Compiler;
-use super::table::NAME_SERVERS;
 
 /// Visits the flows that the lists apply to. Runs in the namespace of the table.
 fn visit(compiler: &Compiler, mut each: impl FnMut(Flow, TrackedFlow)) -> io::Result<()> {

@@ -8,12 +8,13 @@ use std::fmt::Display;
 use std::net::Ipv4Addr;
 
 use kelson_agent_network::Origin;
+use kelson_agent_network::nftables::rules::policy::{ADDRESS, ADDRESS_AND_PORT};
 use kelson_model::object::{Namespace, ObjectKey};
 use kelson_model::policy::{AllowRule, Direction, Peer};
 use kelson_model::policy_check::{Identity, Listener, Owner, TaskPort};
 use kelson_model::template::Protocol;
 
-use super::table::{ADDRESS, ADDRESS_AND_PORT, Item, Slot, name_for};
+use super::table::{Item, Slot, name_for};
 use super::topology::Topology;
 
 /// The mask of one address.

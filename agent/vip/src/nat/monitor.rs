@@ -11,6 +11,7 @@ use std::net::{Ipv4Addr, SocketAddrV4};
 use std::time::Duration;
 
 use kelson_agent_catalog::Catalog;
+use kelson_agent_network::nftables::rules::virtual_ips::HELD;
 use kelson_agent_network::{Netns, SynLog, TrackedFlow};
 use kelson_model::discovery::ScopedName;
 use kelson_model::id::TaskId;
@@ -23,7 +24,6 @@ use tokio::time::{Instant, sleep_until};
 
 use super::connections::Connections;
 use super::holds::Holds;
-use super::table::HELD;
 use crate::frontends::ANY_PORT;
 use crate::plane::during;
 use crate::site::Site;

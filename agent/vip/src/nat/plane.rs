@@ -8,9 +8,11 @@ use std::time::Duration;
 
 use ipnet::Ipv4Net;
 use kelson_agent_catalog::Ejections;
+use kelson_agent_network::nftables::rules::virtual_ips;
+use kelson_agent_network::nftables::{Kind, Table, Transaction};
 use kelson_agent_network::{
-    HostPorts, Integrity, Netlink, Netns, NetworkError, NextHop, Ruleset, abort_socket,
-    delete_flows, find_flows, is_local, keep_half_closed_connections,
+    HostPorts, Integrity, Netlink, Netns, NetworkError, NextHop, abort_socket, delete_flows,
+    find_flows, is_local, keep_half_closed_connections,
 };
 use socket2::SockRef;
 use tokio::io::Interest;
@@ -19,7 +21,7 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep_until};
 
 use super::monitor::{Monitor, Target};
-use super::table::{Table, Wanted};
+use super::table::{Installed, Wanted};
 use crate::containers::ContainerNetwork;
 use crate::frontends::{Frontend, Frontends, Lost};
 use crate::handle::{Attachment, ServeDns};
@@ -29,8 +31,6 @@ use crate::site::Site;
 
 /// How long flows to a removed UDP backend remain, for the replies that are in flight.
 pub(crate) const UDP_GRACE: Duration = Duration::from_millis(200);
-/// Holds the notifications of a complete installation. Linux allocates only what is queued.
-const BACKLOG: usize = 32 << 20;
 /// Without root, `nft` cannot send more than about 200 kB at once. A transaction ends after this
 /// many elements.
 const ROOTLESS_ELEMENTS: usize = 1000;
@@ -44,9 +44,9 @@ pub(crate) struct Nat {
     /// The sockets of DNS, by whether they are UDP.
     dns_ports: [(bool, SocketAddrV4); 2],
     _dns: JoinSet<()>,
-    rules: Ruleset,
-    events: AsyncFd<OwnedFd>,
     table: Table,
+    events: AsyncFd<OwnedFd>,
+    installed: Installed,
     host_ports: HostPorts,
     flush_at: Option<Instant>,
     /// Starts with the first autoscaled service.
@@ -63,15 +63,15 @@ impl Nat {
         name_server: Ipv4Addr,
         serve_dns: &ServeDns,
     ) -> io::Result<Self> {
-        let rules = router
-            .enter(|| Ruleset::watch(&site.table(), BACKLOG))?
+        let table = router
+            .enter(|| site.open_table(Kind::VirtualIps))?
             .map_err(io::Error::other)?;
         #[expect(
             deprecated,
             reason = "the successor is unsafe; this descriptor is owned"
         )]
         let events =
-            AsyncFd::with_interest(rules.as_fd().try_clone_to_owned()?, Interest::READABLE)?;
+            AsyncFd::with_interest(table.as_fd().try_clone_to_owned()?, Interest::READABLE)?;
         // The namespace of a rootless agent has no loopback address.
         let dns = if router.is_host() {
             Ipv4Addr::LOCALHOST
@@ -87,7 +87,7 @@ impl Nat {
         udp.set_nonblocking(true)?;
         tcp.set_nonblocking(true)?;
         Ok(Self {
-            table: Table::new(site.table()),
+            installed: Installed::default(),
             router,
             site,
             address,
@@ -97,7 +97,7 @@ impl Nat {
                 (false, SocketAddrV4::new(dns, tcp.local_addr()?.port())),
             ],
             _dns: JoinSet::from_iter([serve_dns(udp, tcp)]),
-            rules,
+            table,
             events,
             host_ports: HostPorts::default(),
             flush_at: None,
@@ -137,8 +137,8 @@ impl Nat {
         changed.map(resolve).collect()
     }
 
-    /// Returns a complete table, and the transactions that define it.
-    fn build(&self, name: String, frontends: &Frontends) -> (Table, Vec<String>) {
+    /// Returns the complete content of the table, and the transactions that add it.
+    fn build(&self, frontends: &Frontends) -> (Installed, Vec<Transaction>) {
         let dns = |(is_udp, server)| {
             (
                 Frontend::new(self.name_server, 53, is_udp),
@@ -147,36 +147,30 @@ impl Nat {
         };
         let mut wanted = Vec::from(self.dns_ports.map(dns));
         wanted.extend(self.resolve(frontends, frontends.all().map(|it| *it.0)));
-        let mut table = Table::new(name);
-        let mut scripts = table.advance(wanted, self.transaction_limit());
+        let (mut installed, limit) = (Installed::default(), self.transaction_limit());
+        let mut transactions = installed.advance(wanted, limit);
         if let Some(monitor) = &self.monitor {
             let all = frontends.autoscaled.iter().map(|it| (*it, true));
-            scripts.extend(table.set_autoscaled(monitor.group, all, self.transaction_limit()));
-            if self.router.is_host() {
-                scripts = vec![scripts.concat()];
-            }
+            transactions.extend(installed.set_autoscaled(monitor.group, all, limit));
         }
-        if let Some(first) = scripts.first_mut() {
-            first.insert_str(0, &table.define(frontends.range, self.name_server));
-        }
-        (table, scripts)
+        (installed, transactions)
     }
 
     /// Without root, this can take several transactions. A complete copy serves meanwhile, since a
     /// table refuses only what no other has translated.
     fn install_table(&mut self, frontends: &Frontends) -> Result<(), NetworkError> {
-        let copy = (!self.router.is_host()).then(|| self.site.table() + "_copy");
-        if let Some(name) = &copy {
-            replace(
-                &mut Ruleset::watch(name, 0)?,
-                &self.build(name.clone(), frontends).1,
-            )?;
+        let definition = virtual_ips::define(frontends.range, self.name_server);
+        let (installed, contents) = self.build(frontends);
+        let copy = (!self.router.is_host()).then_some(Kind::VirtualIpsCopy);
+        if let Some(copy) = copy {
+            self.site
+                .open_table(copy)?
+                .install(&definition, &contents)?;
         }
-        let (table, scripts) = self.build(self.site.table(), frontends);
-        self.table = table;
-        replace(&mut self.rules, &scripts)?;
+        self.installed = installed;
+        self.table.install(&definition, &contents)?;
         keep_half_closed_connections();
-        copy.map_or(Ok(()), |it| Ruleset::delete(&it))
+        copy.map_or(Ok(()), |it| Table::delete(self.site.table(it)))
     }
 
     fn start_monitor(&mut self, frontends: &Frontends) {
@@ -269,7 +263,7 @@ impl Nat {
         let is_stale = |address: SocketAddrV4, reached| {
             let is_virtual = frontends.range.is_some_and(|it| it.contains(address.ip()));
             (is_virtual || *address.ip() == self.name_server)
-                && !self.table.leads_to(
+                && !self.installed.leads_to(
                     Frontend {
                         address,
                         is_udp: true,
@@ -281,11 +275,6 @@ impl Nat {
             tracing::warn!(%error, "cannot delete stale UDP flows");
         }
     }
-}
-
-fn replace(rules: &mut Ruleset, scripts: &[String]) -> Result<(), NetworkError> {
-    scripts.first().map_or(Ok(()), |it| rules.replace(it))?;
-    scripts.iter().skip(1).try_for_each(|it| rules.update(it))
 }
 
 /// Leaves port 53 to the host's resolver and to tasks. It prefers a privileged port, which no other
@@ -326,7 +315,7 @@ impl DataPlane for Nat {
         if self.flush_at.take_if(|it| *it <= Instant::now()).is_some() {
             self.flush_udp(frontends);
         }
-        if self.rules.take_mapping_change() {
+        if self.table.take_mapping_change() {
             let ports = self.read_host_ports()?;
             let is_remapped = |it: &SocketAddrV4| ports.contains(&it.port());
             let affected = frontends.all().filter(|it| it.1.iter().any(is_remapped));
@@ -337,7 +326,7 @@ impl DataPlane for Nat {
             self.transaction_limit(),
         );
         self.start_monitor(frontends);
-        let (mut scripts, mut targets) = (Vec::new(), Vec::new());
+        let (mut transactions, mut targets) = (Vec::new(), Vec::new());
         if let Some(monitor) = &self.monitor {
             let addresses = BTreeSet::from_iter(changed.iter().map(|it| *it.address.ip()));
             targets.extend(
@@ -346,18 +335,18 @@ impl DataPlane for Nat {
                     .map(|it| (it, self.target(frontends, it))),
             );
             let flags = targets.iter().map(|it| (it.0, it.1.is_some()));
-            scripts = self.table.set_autoscaled(monitor.group, flags, limit);
+            transactions = self.installed.set_autoscaled(monitor.group, flags, limit);
         }
-        scripts.extend(self.table.advance(wanted, limit));
-        for script in scripts.iter().filter(|it| !it.is_empty()) {
+        transactions.extend(self.installed.advance(wanted, limit));
+        for change in transactions.iter().filter(|it| !it.is_empty()) {
             self.router
-                .enter(|| self.rules.update(script))?
+                .enter(|| self.table.update(change))?
                 .map_err(io::Error::other)?;
         }
         if let Some(monitor) = &self.monitor {
             monitor.update(targets);
         }
-        if std::mem::take(&mut self.table.strands_udp_flows) {
+        if std::mem::take(&mut self.installed.strands_udp_flows) {
             self.flush_at.get_or_insert(Instant::now() + UDP_GRACE);
         }
         Ok(())
@@ -375,7 +364,7 @@ impl DataPlane for Nat {
         {
             return Ok(Integrity::Unknown);
         }
-        Ok(match self.rules.integrity() {
+        Ok(match self.table.integrity() {
             // Otherwise two agents could overflow each other's queue in a tight loop.
             Integrity::Unknown if !is_periodic => Integrity::Intact,
             integrity => integrity,
@@ -423,7 +412,7 @@ impl DataPlane for Nat {
     fn woken(&mut self) -> Wait<'_> {
         Box::pin(async {
             // Events that were read after an own transaction do not make the socket readable.
-            if self.rules.needs_attention() {
+            if self.table.needs_attention() {
                 return;
             }
             let flush = sleep_until(self.flush_at.unwrap_or_else(Instant::now));

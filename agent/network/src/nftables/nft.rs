@@ -20,13 +20,14 @@ const TIMEOUT: Timespec = Timespec {
     tv_nsec: 0,
 };
 
-/// Whether a table holds the port mappings of an agent.
-pub(crate) fn is_port_table(name: &str) -> bool {
-    let id = name
-        .strip_prefix("kelson_")
-        .and_then(|it| it.split('_').next());
-    id.is_some_and(|it| it.len() == 8 && u32::from_str_radix(it, 16).is_ok())
-}
+/// Uses the parts of nftables that are separate modules of Linux, or missing in an old `nft`.
+const FEATURE_TEST: &str = "table ip kelson_test {
+        map ports { typeof ip daddr . numgen random mod 2 : ip daddr . tcp dport; }
+        chain a { type nat hook postrouting priority 0; ct mark 1 masquerade; }
+        chain b { type nat hook output priority 0; dnat to numgen random mod 1 map { 0 : 192.0.2.1 }; }
+        chain c { type filter hook output priority 0; fib saddr type local reject; }
+    }
+    delete table ip kelson_test\n";
 
 /// Checks that this host has the programs that container networking needs.
 ///
@@ -36,7 +37,12 @@ pub fn check() -> Result<(), NetworkError> {
     find_nft().map(drop)
 }
 
-fn find_nft() -> Result<PathBuf, NetworkError> {
+/// Checks that Linux and `nft` have the features that the tables use, in the caller's namespace.
+pub(crate) fn check_features() -> Result<(), NetworkError> {
+    apply(FEATURE_TEST)
+}
+
+pub(super) fn find_nft() -> Result<PathBuf, NetworkError> {
     find_program("nft").ok_or(NetworkError::NoNft)
 }
 
@@ -47,7 +53,7 @@ pub(crate) fn find_program(name: &str) -> Option<PathBuf> {
     candidates.find(|it| it.is_file())
 }
 
-pub(crate) fn apply(script: &str) -> Result<(), NetworkError> {
+pub(super) fn apply(script: &str) -> Result<(), NetworkError> {
     let mut nft = Command::new(find_nft()?);
     let (status, message) = run(nft.args(["-f", "-"]), script).map_err(during("run nft"))?;
     if status.success() {
@@ -80,7 +86,7 @@ fn run(command: &mut Command, script: &str) -> io::Result<(ExitStatus, String)> 
     ))
 }
 
-pub(crate) fn await_exit(pidfd: &OwnedFd) -> Result<(), Errno> {
+pub(super) fn await_exit(pidfd: &OwnedFd) -> Result<(), Errno> {
     match retry_on_intr(|| poll(&mut [PollFd::new(pidfd, PollFlags::IN)], Some(&TIMEOUT)))? {
         0 => Err(Errno::TIMEDOUT),
         _ => Ok(()),

@@ -1,9 +1,10 @@
 //! A second copy of a table, which survives a reload of the host's firewall.
 //!
-//! `flush ruleset` skips a table with `flags owner`, but Linux deletes such a table with the socket
-//! that created it, and `persist` needs Linux 6.9. So the ordinary table covers the death of its
-//! program, and the twin covers a reload. An interactive `nft` holds the socket, and exits when its
-//! input closes.
+//! No single table survives both a reload and the death of its process. `flush ruleset` skips only
+//! a table with `flags owner`, and Linux deletes such a table with the socket that created it. With
+//! `persist`, which needs Linux 6.9, the table stays but loses its owner and so that protection.
+//! The ordinary table therefore covers the death of its program, and the twin covers a reload. An
+//! interactive `nft` holds the socket, and exits when its input closes.
 //!
 //! A persistent twin covers both at once: a shell keeps that input open after the program has
 //! exited. Its holder is killed when the table is replaced or deleted.
@@ -22,11 +23,12 @@ use rustix::fs::{MemfdFlags, memfd_create};
 use rustix::io::Errno;
 use rustix::process::{Pid, PidfdFlags, Signal, kill_process_group, pidfd_open};
 
+use super::id::TableId;
+use super::nft::{await_exit, find_nft};
 use crate::error::{NetworkError, during};
-use crate::firewall::{await_exit, find_program};
-use crate::nfnetlink::Family;
-use crate::ruleset::table_names;
 
+/// What the definition of a twin adds to that of its original.
+pub(super) const FLAGS: &str = "flags owner;";
 const TIMEOUT: Duration = Duration::from_secs(60);
 /// An included file is one transaction. The second command prints a line once that is over.
 const COMMANDS: &[u8] = b"include \"/proc/self/fd/2\"\ndescribe meta mark\n";
@@ -50,13 +52,9 @@ pub fn lists_twin(ruleset: &str) -> bool {
 }
 
 /// Deletes the persistent twins of a table, whichever process created them.
-pub(crate) fn delete_persistent(
-    family: Family,
-    original: &str,
-    except: Option<&Twin>,
-) -> io::Result<()> {
+pub(super) fn delete_persistent(original: TableId, except: Option<&Twin>) -> io::Result<()> {
     let (prefix, marker) = (format!("{original}_"), format!("{VARIABLE}={original}"));
-    let mut tables = table_names(family)?;
+    let mut tables = original.kind.names()?;
     tables.retain(|name| except.is_none_or(|it| it.name != *name));
     let holders = tables
         .iter()
@@ -89,9 +87,8 @@ fn installed_program() -> io::Result<PathBuf> {
 }
 
 #[derive(Debug)]
-pub(crate) struct Twin {
-    family: Family,
-    original: String,
+pub(super) struct Twin {
+    original: TableId,
     name: String,
     /// The holder, and the watchdog of a persistent twin.
     processes: Vec<Child>,
@@ -104,12 +101,8 @@ pub(crate) struct Twin {
 impl Twin {
     /// Creates an empty twin. Its name is unique, since a predecessor may still hold its own.
     /// With a data directory, it is persistent.
-    pub(crate) fn create(
-        family: Family,
-        original: &str,
-        data_dir: Option<&Path>,
-    ) -> Result<Self, NetworkError> {
-        let program = find_program("nft").ok_or(NetworkError::NoNft)?;
+    pub(super) fn create(original: TableId, data_dir: Option<&Path>) -> Result<Self, NetworkError> {
+        let program = find_nft()?;
         let spawn = || {
             let mut nft = Command::new(&program);
             let file = File::from(memfd_create("nft", MemfdFlags::CLOEXEC)?);
@@ -119,12 +112,11 @@ impl Twin {
             nft.arg("-i").env("HOME", "/dev/null").process_group(0);
             nft.stdin(OwnedFd::from(theirs.try_clone()?));
             nft.stdout(OwnedFd::from(theirs)).stderr(file.try_clone()?);
-            nft.envs(data_dir.map(|_| (VARIABLE, original)));
+            nft.envs(data_dir.map(|_| (VARIABLE, original.to_string())));
             let holder = nft.spawn()?;
             let pid = holder.id();
             let mut twin = Self {
-                family,
-                original: original.to_owned(),
+                original,
                 name: format!("{original}_{pid}"),
                 processes: vec![holder],
                 is_persistent: false,
@@ -139,10 +131,7 @@ impl Twin {
         let mut twin = spawn().map_err(during("run nft"))?;
         // Its line editor warns about an unknown terminal at startup, which would spoil a script.
         twin.exchange("").map_err(during("run nft"))?;
-        twin.run(&format!(
-            "table {family} {} {{ flags owner; }}\n",
-            twin.name
-        ))?;
+        twin.run(&format!("table {} {{ {FLAGS} }}\n", twin.qualified()))?;
         twin.is_persistent = data_dir.is_some();
         Ok(twin)
     }
@@ -162,30 +151,19 @@ impl Twin {
         Ok(())
     }
 
-    pub(crate) fn is_alive(&mut self) -> bool {
+    pub(super) fn is_alive(&mut self) -> bool {
         self.processes
             .iter_mut()
             .all(|it| matches!(it.try_wait(), Ok(None)))
     }
 
-    /// Gives the twin the content of a script that defines the original.
-    pub(crate) fn replace(&mut self, script: &str) -> Result<(), NetworkError> {
-        let (family, name) = (self.family, &self.name);
-        let head = format!("table {family} {name} {{");
-        let script = script.replace(&self.original, name);
-        let script = script.replace(&head, &format!("{head} flags owner;"));
-        self.run(&format!("delete table {family} {name}\n{script}"))
+    /// The family and the name, as a command of `nft` has them.
+    pub(super) fn qualified(&self) -> String {
+        format!("{} {}", self.original.kind.family(), self.name)
     }
 
-    /// Changes the original and the twin in one transaction.
-    pub(crate) fn update_both(&mut self, script: &str) -> Result<(), NetworkError> {
-        self.run(&format!(
-            "{script}\n{}",
-            script.replace(&self.original, &self.name)
-        ))
-    }
-
-    fn run(&mut self, script: &str) -> Result<(), NetworkError> {
+    /// Runs a script as one transaction, on the only socket that may change the twin.
+    pub(super) fn run(&mut self, script: &str) -> Result<(), NetworkError> {
         let errors = self.exchange(script).map_err(|error| {
             // Its next reply could be the one for this script.
             self.stop();

@@ -1,23 +1,31 @@
-//! The tunnel's nftables table. Its rules are fixed, and nodes are elements of its sets.
+//! Guards the tunnel between nodes. The rules are fixed, and nodes are elements of its sets.
 
 use std::collections::BTreeSet;
 use std::ops::Range;
 
-use super::spec::{TunnelSpec, device_name};
+use crate::nftables::table::Contents;
 use crate::subnet::INTERFACE;
+use crate::tunnel::spec::{TunnelSpec, device_name};
 
 /// On a packet: it must be encrypted, or it is VXLAN that arrived on the fallback port. On a
 /// connection: it was opened to no task's host port.
-pub(super) const MARK: u32 = crate::marks::TUNNEL_MARK;
+pub(crate) const MARK: u32 = crate::marks::TUNNEL_MARK;
 /// The source ports of VXLAN. They are privileged, so that no other user of a node can forge it.
-pub(super) const SOURCE_PORTS: Range<u16> = 512..1024;
+pub(crate) const SOURCE_PORTS: Range<u16> = 512..1024;
 
 const FROM_BLOCK: &str = "ip saddr & 255.255.255.0";
 const TO_BLOCK: &str = "ip daddr & 255.255.255.0";
 const OPENING: &str = "tcp flags & (syn | ack) == syn";
 
+pub(crate) fn contents(spec: &TunnelSpec) -> Contents {
+    Contents {
+        definition: define(spec),
+        elements: elements(spec),
+    }
+}
+
 /// Defines the table with empty sets.
-pub(super) fn define(name: &str, spec: &TunnelSpec) -> String {
+fn define(spec: &TunnelSpec) -> String {
     let (tunnel, ours) = (
         format!("\"{}\"", device_name(spec.id)),
         format!("\"{INTERFACE}*\""),
@@ -32,39 +40,37 @@ pub(super) fn define(name: &str, spec: &TunnelSpec) -> String {
         None => vxlan_chains(spec, &ours),
     };
     format!(
-        "table ip {name} {{
-            set peers {{ type ipv4_addr; }}
-            set encrypted {{ type ipv4_addr; }}
-            set own_blocks {{ type ipv4_addr; }}
-            set peer_blocks {{ type ipv4_addr; }}
-            chain sources {{
-                type filter hook prerouting priority -300
-                iifname {tunnel} {FROM_BLOCK} @peer_blocks accept
-                iifname {tunnel} ip saddr != @encrypted drop
-                iifname {ours} accept
-                udp dport {port} ip saddr @peers notrack accept
-                iif != lo {FROM_BLOCK} @peer_blocks drop
-            }}
-            chain encapsulated {{
-                type filter hook output priority -300
-                udp dport {port} ip daddr @peers notrack
-            }}
-            chain transit {{
-                type filter hook forward priority -2
-                tcp flags & syn == 0 iifname {ours} oifname {ours} accept
-                oifname {tunnel} iifname != {ours} drop
-                iifname {tunnel} oifname != {ours} drop
-                oifname {tunnel} tcp flags & syn == syn tcp option maxseg size set rt mtu
-                {forwarded}
-            }}
-            chain outbound {{
-                type nat hook postrouting priority 98
-                oifname != {tunnel} accept
-                ip daddr @encrypted snat to {address}
-                {snat}
-            }}
-            {transport}
-        }}\n"
+        "set peers {{ type ipv4_addr; }}
+        set encrypted {{ type ipv4_addr; }}
+        set own_blocks {{ type ipv4_addr; }}
+        set peer_blocks {{ type ipv4_addr; }}
+        chain sources {{
+            type filter hook prerouting priority -300
+            iifname {tunnel} {FROM_BLOCK} @peer_blocks accept
+            iifname {tunnel} ip saddr != @encrypted drop
+            iifname {ours} accept
+            udp dport {port} ip saddr @peers notrack accept
+            iif != lo {FROM_BLOCK} @peer_blocks drop
+        }}
+        chain encapsulated {{
+            type filter hook output priority -300
+            udp dport {port} ip daddr @peers notrack
+        }}
+        chain transit {{
+            type filter hook forward priority -2
+            tcp flags & syn == 0 iifname {ours} oifname {ours} accept
+            oifname {tunnel} iifname != {ours} drop
+            iifname {tunnel} oifname != {ours} drop
+            oifname {tunnel} tcp flags & syn == syn tcp option maxseg size set rt mtu
+            {forwarded}
+        }}
+        chain outbound {{
+            type nat hook postrouting priority 98
+            oifname != {tunnel} accept
+            ip daddr @encrypted snat to {address}
+            {snat}
+        }}
+        {transport}"
     )
 }
 
@@ -184,17 +190,6 @@ fn encryption_chains(port: u16, tunnel: &str, ours: &str) -> String {
             {TO_BLOCK} @peer_blocks drop
         }}"
     )
-}
-
-/// The script that turns the elements of `old` into those of `new`.
-pub(super) fn changes(name: &str, old: Option<&TunnelSpec>, new: &TunnelSpec) -> String {
-    let (old, new) = (old.map(elements).unwrap_or_default(), elements(new));
-    let deleted = old.difference(&new).map(|it| ("delete", it));
-    let all = deleted.chain(new.difference(&old).map(|it| ("add", it)));
-    let line = |(verb, (set, element)): (&str, &(&str, String))| {
-        format!("{verb} element ip {name} {set} {{ {element} }}\n")
-    };
-    all.map(line).collect()
 }
 
 fn elements(spec: &TunnelSpec) -> BTreeSet<(&'static str, String)> {
