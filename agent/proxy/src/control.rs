@@ -8,7 +8,7 @@ use std::net::{IpAddr, Ipv4Addr};
 use std::path::Path;
 use std::time::Duration;
 
-use kelson_agent_vip::Attachment;
+use crate::vip::Attachment;
 use kelson_model::agent::ProxyReport;
 use kelson_model::id::TaskId;
 use kelson_model::node_health::{NodeCondition, ProbeReport};

@@ -17,10 +17,11 @@
 //! proxy.log        its log
 //! ```
 //!
-//! Read `process.rs` first.
+//! Read `process.rs` first. [`dns`] is the DNS server, and [`vip`] serves virtual IPs.
 
 mod control;
 mod directory;
+pub mod dns;
 mod drain_link;
 mod firewall_rules;
 mod host_ports;
@@ -38,6 +39,7 @@ mod settings;
 mod store;
 mod sync;
 mod tunnel;
+pub mod vip;
 
 pub use control::{
     Request, Status, attach, await_policy, await_restricted_ports, flows, open, read_frame,

@@ -6,11 +6,11 @@ use std::pin::Pin;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::sync::{Arc, OnceLock};
 
+use crate::dns::{Router, Server, Upstreams};
+use crate::vip::{HostPortService, ServeDns, VirtualIps};
 use kelson_agent_catalog::Catalog;
-use kelson_agent_dns::{Router, Server, Upstreams};
 use kelson_agent_ingress::{Config, Ingress, Limits, Telemetry};
 use kelson_agent_network::Netns;
-use kelson_agent_vip::{HostPortService, ServeDns, VirtualIps};
 use kelson_model::agent::ProxyReport;
 use kelson_model::discovery::Peers;
 use kelson_model::node_health::NodeCondition;
@@ -89,13 +89,13 @@ impl Node {
         let own = listeners.dns.0.local_addr()?;
         let path = "/etc/resolv.conf".into();
         let upstreams = launch.settings.upstreams.clone();
-        let settings = kelson_agent_dns::Settings {
+        let settings = crate::dns::Settings {
             upstreams: upstreams.map_or(Upstreams::File { path, own }, Upstreams::Fixed),
             mesos_domain: launch.settings.mesos_domain.clone(),
             router: Some(router.clone()),
         };
         let dns = Server::new(catalog.clone(), settings);
-        let settings = kelson_agent_vip::Settings {
+        let settings = crate::vip::Settings {
             data_dir: data_dir.to_owned(),
             address: launch.address,
         };

@@ -12,7 +12,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use kelson_agent_core::TaskOrder;
 use kelson_agent_network::{cluster_nsswitch_conf, cluster_resolv_conf};
-use kelson_agent_vip::Attachment;
+use kelson_agent_proxy::vip::Attachment;
 use kelson_model::discovery::DOMAIN;
 use kelson_model::id::TaskId;
 use kelson_model::template::DnsMode;
@@ -57,7 +57,7 @@ pub(crate) struct ClusterDns {
 impl ClusterDns {
     pub(super) fn new(layout: Layout, has_proxy: bool) -> Self {
         Self {
-            repairs: kelson_agent_vip::repairs(layout.root()).into(),
+            repairs: kelson_agent_proxy::vip::repairs(layout.root()).into(),
             layout,
             has_proxy,
             tasks: Mutex::default(),
@@ -158,7 +158,7 @@ impl ClusterDns {
 
     /// Restores detached mounts, and also returns the proxy's repairs since the last call.
     pub(super) fn repair(&self) -> Vec<Repair> {
-        let count = kelson_agent_vip::repairs(self.layout.root());
+        let count = kelson_agent_proxy::vip::repairs(self.layout.root());
         let is_new = self.repairs.swap(count, Ordering::Relaxed) < count;
         let (tasks, mut repairs) = (self.tasks().clone(), Vec::new());
         for (task, mounts) in tasks {

@@ -19,7 +19,7 @@ use kelson_restic::TaskCopy;
 use crate::volumes::Volumes;
 
 /// The ID of the copy. An agent runs one test at a time.
-pub(super) const COPY: TaskId = kelson_agent_vip::OFFLINE_TASK;
+pub(super) const COPY: TaskId = kelson_agent_proxy::vip::OFFLINE_TASK;
 /// A larger tree is not searched for sockets, and so is not mounted.
 const MAX_SEARCHED_ENTRIES: usize = 100_000;
 /// Its data is discarded, so it need not stop cleanly.

@@ -5,9 +5,9 @@ use std::io;
 use std::net::IpAddr;
 use std::path::Path;
 
+use crate::vip::ContainerNetwork;
 use kelson_agent_network::nftables::rules::virtual_ips::NAME_SERVERS;
 use kelson_agent_network::{Netns, Origin, TrackedFlow, abort_socket, is_local};
-use kelson_agent_vip::ContainerNetwork;
 use kelson_model::policy::Direction;
 use kelson_model::policy_check::{Directory, Flow, Verdict};
 use kelson_model::template::Protocol;

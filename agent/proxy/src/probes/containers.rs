@@ -8,8 +8,8 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
+use crate::vip::ContainerNetwork;
 use futures_util::future::join_all;
-use kelson_agent_vip::ContainerNetwork;
 use kelson_model::node_health::{ConditionKind, NodeCondition};
 use tokio::sync::watch;
 use tokio::time::sleep;

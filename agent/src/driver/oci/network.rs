@@ -449,7 +449,7 @@ pub(crate) fn remove_firewall(layout: &Layout) {
     kelson_agent_proxy::TunnelKeeper::remove_leftover(layout.root());
     kelson_agent_proxy::remove_policy_table(layout.root());
     kelson_agent_proxy::remove_port_filter(layout.root());
-    if let Err(error) = kelson_agent_vip::remove(layout.root()) {
+    if let Err(error) = kelson_agent_proxy::vip::remove(layout.root()) {
         tracing::warn!(%error, "cannot delete the rules of virtual IPs");
     }
 }

@@ -102,7 +102,6 @@ pub(crate) const CRATES: &[CrateRule] = &[
             "kelson-trust",
             "kelson-agent-core",
             "kelson-agent-network",
-            "kelson-agent-vip",
             "kelson-agent-proxy",
             "kelson-shim",
         ],
@@ -201,19 +200,14 @@ pub(crate) const CRATES: &[CrateRule] = &[
     rule("base2histogram", &[]),
     rule("kelson-agent-catalog", &["kelson-model"]),
     rule(
-        "kelson-agent-dns",
-        &["kelson-model", "kelson-agent-catalog"],
-    ),
-    rule(
         "kelson-agent-proxy",
         &[
             "kelson-model",
             "kelson-trust",
             "kelson-agent-catalog",
-            "kelson-agent-dns",
             "kelson-agent-ingress",
             "kelson-agent-network",
-            "kelson-agent-vip",
+            "kelson-shim",
         ],
     ),
     rule(
@@ -226,15 +220,6 @@ pub(crate) const CRATES: &[CrateRule] = &[
         ],
     ),
     rule("kelson-agent-network", &[]),
-    rule(
-        "kelson-agent-vip",
-        &[
-            "kelson-model",
-            "kelson-agent-catalog",
-            "kelson-agent-network",
-            "kelson-shim",
-        ],
-    ),
     rule("kelson-sdk", &[]),
     rule("kelson-sdk-bindings", &[]),
     rule(
