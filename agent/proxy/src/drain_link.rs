@@ -17,7 +17,7 @@ use tokio::time::sleep;
 
 use crate::control::{Request, open, read_frame, send};
 
-/// The successor can be replaced in turn, or be of a release without this link.
+/// The successor can be replaced in turn.
 const RETRY: Duration = Duration::from_millis(250);
 
 /// Keeps a link to the current proxy of an agent's data directory, until it is dropped.

@@ -90,7 +90,7 @@ pub(crate) async fn send_sockets(stream: &UnixStream, sockets: &[Arc<Socket>]) -
     Ok(())
 }
 
-/// Gets the sockets of the running proxy, if there is one. An older release sends none. Blocks.
+/// Gets the sockets of the running proxy, if there is one. Blocks.
 pub(crate) fn inherit_sockets(directory: &Directory) -> io::Result<Vec<Socket>> {
     let mut sockets = Vec::new();
     let Ok(stream) = open_blocking(directory, &Request::HostPortSockets) else {

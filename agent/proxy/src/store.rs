@@ -16,10 +16,9 @@ use kelson_agent_catalog::{Catalog, Snapshot};
 use kelson_model::discovery::Change;
 use tokio::sync::Notify;
 
-const HEADER: &str = r#"{"version":1}"#;
-/// Marks a file with Routes whose restrictions an earlier release would ignore. After a rollback,
-/// that release discards the file.
-const EXTENDED_HEADER: &str = r#"{"version":2}"#;
+const HEADER: &str = r#"{"version":2}"#;
+/// Has the same lines, but none with a Route's restrictions.
+const VERSION_1_HEADER: &str = r#"{"version":1}"#;
 /// Appended bytes that never cause a rewrite, and unwritten bytes that always do.
 const SLACK_BYTES: usize = 1 << 20;
 const SYNC_INTERVAL: Duration = Duration::from_secs(1);
@@ -40,8 +39,6 @@ struct Queue {
     lines: Vec<u8>,
     needs_snapshot: bool,
     is_staging: bool,
-    /// Whether the file has [`EXTENDED_HEADER`].
-    is_extended: bool,
     problem: Option<String>,
 }
 
@@ -88,11 +85,6 @@ impl Store {
                 Change::Reset => queue.is_staging = true,
                 Change::Synced { .. } => (queue.is_staging, queue.needs_snapshot) = (false, true),
                 _ if queue.is_staging || queue.needs_snapshot => {}
-                Change::PutRoute(_, route)
-                    if !queue.is_extended && route.extended_field().is_some() =>
-                {
-                    queue.needs_snapshot = true
-                }
                 _ => incremental.push(change),
             }
         }
@@ -156,18 +148,8 @@ impl Store {
             }
             _ => {
                 let snapshot = self.catalog.snapshot();
-                queue.is_extended = self
-                    .catalog
-                    .routes()
-                    .iter()
-                    .any(|it| it.1.extended_field().is_some());
-                let header = if queue.is_extended {
-                    EXTENDED_HEADER
-                } else {
-                    HEADER
-                };
                 drop(queue);
-                rewrite(&self.path, header, &snapshot).map(|it| *journal = Some(it))
+                rewrite(&self.path, &snapshot).map(|it| *journal = Some(it))
             }
         };
         let mut queue = self.queue();
@@ -182,11 +164,11 @@ impl Store {
     }
 }
 
-fn rewrite(path: &Path, header: &str, snapshot: &Snapshot) -> io::Result<Journal> {
+fn rewrite(path: &Path, snapshot: &Snapshot) -> io::Result<Journal> {
     let temporary = path.with_added_extension("new");
     let write = || {
         let mut out = BufWriter::new(File::create(&temporary)?);
-        writeln!(out, "{header}")?;
+        writeln!(out, "{HEADER}")?;
         for change in snapshot.changes() {
             serde_json::to_writer(&mut out, &[change])?;
             writeln!(out)?;
@@ -204,7 +186,7 @@ fn replay(path: &Path, catalog: &Catalog) -> io::Result<()> {
     let mut lines = BufReader::new(File::open(path)?).lines();
     if !matches!(
         lines.next().transpose()?.as_deref(),
-        Some(HEADER | EXTENDED_HEADER)
+        Some(HEADER | VERSION_1_HEADER)
     ) {
         return Err(io::Error::other("unknown format"));
     }

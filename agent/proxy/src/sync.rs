@@ -18,11 +18,9 @@ use crate::node::Node;
 pub(crate) async fn run(node: Arc<Node>, mut stream: UnixStream) {
     let (reader, writer) = stream.split();
     let ((barriers, received), (flushed, applied)) = (watch::channel(0), watch::channel(0));
-    // A member that has sent no autoscaled service may be too old for load reports.
-    let takes_load = watch::Sender::new(false);
     let ended = tokio::try_join!(
-        subscribe(&node, writer, applied, takes_load.subscribe()),
-        apply(&node, reader, barriers, &takes_load),
+        subscribe(&node, writer, applied),
+        apply(&node, reader, barriers),
         flush(&node, received, flushed)
     );
     if let Err(error) = ended
@@ -55,7 +53,6 @@ async fn subscribe(
     node: &Node,
     mut writer: WriteHalf<'_>,
     mut applied: watch::Receiver<u64>,
-    mut takes_load: watch::Receiver<bool>,
 ) -> io::Result<()> {
     let open = Interest::Open {
         services: node.catalog.open(),
@@ -69,11 +66,9 @@ async fn subscribe(
     send(&mut writer, &open).await?;
     drop(open);
     loop {
-        let reports_load = *takes_load.borrow_and_update();
         let interests = tokio::select! {
             interests = node.catalog.interests() => interests,
-            report = node.catalog.load().next_report(), if reports_load => vec![Interest::Load(report)],
-            Ok(()) = takes_load.changed(), if !reports_load => Vec::new(),
+            report = node.catalog.load().next_report() => vec![Interest::Load(report)],
             Ok(()) = applied.changed() => vec![Interest::Applied(*applied.borrow_and_update())],
         };
         for interest in interests {
@@ -86,7 +81,6 @@ async fn apply(
     node: &Node,
     mut reader: ReadHalf<'_>,
     barriers: watch::Sender<u64>,
-    takes_load: &watch::Sender<bool>,
 ) -> io::Result<()> {
     node.has_skipped.store(false, Relaxed);
     loop {
@@ -101,12 +95,6 @@ async fn apply(
             })
             .collect();
         let is_synced = changes.iter().any(|it| matches!(it, Change::Synced { .. }));
-        if changes
-            .iter()
-            .any(|it| matches!(it, Change::PutService(it) if it.autoscaled.is_some()))
-        {
-            takes_load.send_replace(true);
-        }
         if !changes.is_empty() {
             node.store.apply(changes);
         }

@@ -1,7 +1,7 @@
 //! The data plane of a rootless agent that has a shared network namespace.
 //!
-//! Tasks that started before it had one, under an older release or without `nft`, cannot move
-//! there. The relay serves them until the last one has ended.
+//! Tasks that started before it had one, as on a node that lacked `nft`, cannot move there. The
+//! relay serves them until the last one has ended.
 
 use std::collections::BTreeSet;
 use std::io;

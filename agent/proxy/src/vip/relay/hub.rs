@@ -29,6 +29,7 @@ const FILE: &str = "hub.json";
 struct Location {
     boot_id: String,
     holder: Option<ProcessIdentity>,
+    /// Unused, but part of the file's format.
     user: PathBuf,
     network: PathBuf,
     id: u64,
@@ -39,8 +40,6 @@ pub(super) struct Hub {
     /// Its end of every link, and the name server.
     pub(super) address: Ipv4Addr,
     network: Arc<OwnedFd>,
-    /// An older proxy adopts the hub through both descriptors.
-    _user: Arc<OwnedFd>,
     netlink: Netlink,
     sockets: Sockets,
 }
@@ -68,7 +67,6 @@ impl Hub {
             site,
             address,
             network,
-            _user: user,
             netlink,
             sockets: Sockets::new(namespace),
         })
