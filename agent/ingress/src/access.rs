@@ -13,13 +13,14 @@ use kelson_model::route_access::Access;
 use kelson_model::route_validation::parse_range;
 
 use crate::balancer::Upstreams;
-use crate::body::{RequestBody, ResponseBody};
+use crate::body::RequestBody;
+use crate::forward::Forwarder;
 use crate::forward_auth::ForwardAuth;
-use crate::ingress::Shared;
-use crate::passwords::file_name;
+use crate::origin::Origin;
+use crate::passwords::{Passwords, file_name};
 use crate::rate_limit::{ConcurrencyLimiter, RateLimiter, Slot};
-use crate::rejection::{Rejection, text};
-use crate::request::Origin;
+use crate::rejection::Rejection;
+use crate::response::{ResponseBody, text};
 
 /// Rules that inherit a limit share its counters.
 #[derive(Clone, Default)]
@@ -133,13 +134,11 @@ impl Guard {
         request: &mut Request<RequestBody>,
         origin: &Origin,
         cookies: &mut Vec<HeaderValue>,
-        shared: &Shared,
+        passwords: &Passwords,
+        forwarder: &Forwarder,
     ) -> Result<Option<Response<ResponseBody>>, Rejection> {
         if let Some((file, challenge)) = &self.basic_auth {
-            let user = shared
-                .passwords
-                .authenticate(file, request.headers())
-                .await?;
+            let user = passwords.authenticate(file, request.headers()).await?;
             let Some(user) = user.and_then(|it| HeaderValue::try_from(it).ok()) else {
                 let mut response = text(
                     StatusCode::UNAUTHORIZED,
@@ -153,7 +152,7 @@ impl Guard {
             request.headers_mut().insert(USER_HEADER, user);
         }
         match &self.forward_auth {
-            Some(it) => it.check(request, origin, cookies, shared).await,
+            Some(it) => it.check(request, origin, cookies, forwarder).await,
             None => Ok(None),
         }
     }

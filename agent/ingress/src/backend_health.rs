@@ -12,17 +12,15 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 use kelson_agent_catalog::{Ejection, ServiceMeter};
-use kelson_model::id::TaskId;
+use kelson_model::id::{Digest, TaskId};
 use kelson_model::object::ObjectKey;
 use kelson_trust::BackendConnector;
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 use tracing::{info, warn};
 
-use crate::dialer::Dialer;
-use crate::listener::configure;
+use crate::dialer::{Dialer, configure};
 use crate::pool::Pool;
-use crate::sticky::short_hash;
 
 /// Allows for one lost SYN, which Linux repeats after a second.
 const CONNECT_TIMEOUT: Duration = Duration::from_millis(1500);
@@ -173,4 +171,9 @@ impl Backend {
             info!(task = %self.task, address = %self.address, "an ingress backend accepts connections again");
         }
     }
+}
+
+/// Derives a part of a session cookie.
+pub(crate) fn short_hash(text: &str) -> String {
+    Digest::of(text.as_bytes()).hex().chars().take(16).collect()
 }

@@ -1,4 +1,4 @@
-//! Bodies, which are streamed with their trailers.
+//! Request bodies, which are streamed with their trailers.
 
 use std::pin::Pin;
 use std::sync::atomic::AtomicBool;
@@ -8,14 +8,10 @@ use std::task::{Context, Poll, ready};
 
 use hyper::body::{Body, Bytes, Frame, Incoming, SizeHint};
 
-use crate::client::Exchange;
-use crate::connection::MAX_HEADER_BYTES;
-use crate::pool::BackendBody;
+use crate::config::MAX_HEADER_BYTES;
+use crate::frames::{BoxError, Frames, Polled};
 use crate::rejection::Rejection;
 use crate::replay::{Reader, Recording};
-
-pub(crate) type BoxError = Box<dyn std::error::Error + Send + Sync>;
-pub(crate) type Polled<E> = Poll<Option<Result<Frame<Bytes>, E>>>;
 
 /// Absent if empty.
 #[derive(Default)]
@@ -33,12 +29,12 @@ pub(crate) enum Source {
     Http1(Incoming),
     /// With the rest of its declared length.
     Http2(h2::RecvStream, Option<u64>),
-    Recorded(Reader),
+    Recorded(Reader<Source>),
 }
 
 /// Recreates a request's body for another attempt.
 pub(crate) struct Replay {
-    recording: Recording,
+    recording: Recording<Source>,
     upload: Arc<Upload>,
     allowance: u64,
 }
@@ -66,8 +62,8 @@ pub(crate) struct Upload {
     pub(crate) failure: OnceLock<Rejection>,
 }
 
-impl Source {
-    pub(crate) fn is_finished(&self) -> bool {
+impl Frames for Source {
+    fn is_finished(&self) -> bool {
         match self {
             Self::Http1(body) => body.is_end_stream(),
             Self::Http2(stream, _) => stream.is_end_stream(),
@@ -75,8 +71,7 @@ impl Source {
         }
     }
 
-    /// The rest of the declared length.
-    pub(crate) fn length(&self) -> Option<u64> {
+    fn length(&self) -> Option<u64> {
         match self {
             Self::Http1(body) => body.size_hint().exact(),
             Self::Http2(_, length) => *length,
@@ -84,7 +79,7 @@ impl Source {
         }
     }
 
-    pub(crate) fn buffered(&mut self) -> u64 {
+    fn buffered(&mut self) -> u64 {
         match self {
             Self::Http1(body) => body
                 .size_hint()
@@ -96,7 +91,7 @@ impl Source {
         }
     }
 
-    pub(crate) fn poll_frame(&mut self, context: &mut Context<'_>) -> Polled<BoxError> {
+    fn poll_frame(&mut self, context: &mut Context<'_>) -> Polled<BoxError> {
         let (stream, length) = match self {
             Self::Http1(body) => return Pin::new(body).poll_frame(context).map_err(Into::into),
             Self::Http2(stream, length) => (stream, length),
@@ -207,64 +202,5 @@ impl Body for RequestBody {
     fn size_hint(&self) -> SizeHint {
         let length = self.0.as_ref().map_or(Some(0), |it| it.source.length());
         length.map(SizeHint::with_exact).unwrap_or_default()
-    }
-}
-
-pub(crate) enum ResponseBody {
-    Local(Option<Bytes>),
-    Proxied(BackendBody),
-}
-
-/// A response body on its way to the client. Its exchange ends with it.
-pub(crate) struct Outgoing(pub(crate) ResponseBody, pub(crate) Exchange);
-
-impl Drop for Outgoing {
-    fn drop(&mut self) {
-        let (is_complete, left) = (self.is_end_stream(), self.size_hint().lower());
-        self.1.observation.end_body(is_complete, left);
-    }
-}
-
-impl Body for Outgoing {
-    type Data = Bytes;
-    type Error = hyper::Error;
-
-    fn poll_frame(self: Pin<&mut Self>, context: &mut Context<'_>) -> Polled<hyper::Error> {
-        let Self(body, exchange) = self.get_mut();
-        let polled = match body {
-            ResponseBody::Local(text) => Poll::Ready(text.take().map(|it| Ok(Frame::data(it)))),
-            ResponseBody::Proxied(body) => {
-                let polled = Pin::new(body).poll_frame(context);
-                exchange.set_waiting(polled.is_pending());
-                polled
-            }
-        };
-        let observation = &mut exchange.observation;
-        match &polled {
-            Poll::Ready(Some(Ok(frame))) => match frame.trailers_ref() {
-                Some(trailers) => observation.read_grpc_status(trailers),
-                None => observation.bytes += frame.data_ref().map_or(0, |it| it.len() as u64),
-            },
-            Poll::Ready(Some(Err(_))) => observation.break_off(),
-            Poll::Ready(None) => observation.end_body(true, 0),
-            Poll::Pending => {}
-        }
-        polled
-    }
-
-    fn is_end_stream(&self) -> bool {
-        match &self.0 {
-            ResponseBody::Local(text) => text.is_none(),
-            ResponseBody::Proxied(body) => body.is_end_stream(),
-        }
-    }
-
-    fn size_hint(&self) -> SizeHint {
-        match &self.0 {
-            ResponseBody::Local(text) => {
-                SizeHint::with_exact(text.as_ref().map_or(0, |it| it.len() as u64))
-            }
-            ResponseBody::Proxied(body) => body.size_hint(),
-        }
     }
 }

@@ -7,6 +7,9 @@ use ipnet::IpNet;
 use kelson_agent_catalog::HoldLimits;
 use rustix::process::{Resource, getrlimit};
 
+/// For the head of a request.
+pub(crate) const MAX_HEADER_BYTES: u32 = 64 << 10;
+
 /// The settings of an ingress.
 #[derive(Debug, Clone)]
 pub struct Config {

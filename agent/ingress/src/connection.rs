@@ -18,12 +18,13 @@ use kelson_trust::{HttpStream, SniAcceptor};
 use tokio::net::TcpStream;
 use tokio::time::{sleep, timeout};
 
-use crate::body::{Outgoing, RequestBody, Source};
-use crate::client::{Client, Exchange};
+use crate::body::{RequestBody, Source};
+use crate::client::Client;
 use crate::client_stream::ClientStream;
+use crate::config::MAX_HEADER_BYTES;
+use crate::exchange::{Exchange, Outgoing};
 use crate::{http2, request};
 
-pub(crate) const MAX_HEADER_BYTES: u32 = 64 << 10;
 /// Closing an HTTP/1 connection can cross the client's next request. A busy client gets
 /// `Connection: close` within this time instead.
 const CLOSE_NOTICE: Duration = Duration::from_secs(2);

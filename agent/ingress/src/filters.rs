@@ -5,10 +5,10 @@ use std::collections::BTreeMap;
 use http::{HeaderMap, HeaderName, HeaderValue, Response, StatusCode, Uri};
 use kelson_model::route_filters::{self, Redirect};
 
-use crate::body::ResponseBody;
 use crate::headers;
-use crate::rejection::{self, Rejection};
-use crate::request::Origin;
+use crate::origin::Origin;
+use crate::rejection::Rejection;
+use crate::response::{self, ResponseBody};
 
 #[derive(Default)]
 pub(crate) struct HeaderChanges {
@@ -89,7 +89,7 @@ pub(crate) fn redirect(
     };
     let target = replace_path(uri, matched, spec.path.as_deref(), spec.prefix.as_deref());
     let status = spec.status.and_then(|it| StatusCode::from_u16(it).ok());
-    rejection::redirect(
+    response::redirect(
         status.unwrap_or(StatusCode::FOUND),
         format!("{scheme}://{host}{port}{target}"),
         "this URL has moved\n",

@@ -7,20 +7,21 @@
 use std::error::Error as _;
 use std::io;
 use std::sync::Arc;
+use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use http::{Request, Response, StatusCode, Version};
-use kelson_agent_catalog::InFlight;
+use kelson_agent_catalog::{HoldLimits, InFlight};
 use kelson_trust::HttpStream;
 use tokio::time::{Instant, sleep, timeout};
 use tracing::debug;
 
 use crate::backend_health::Backend;
+use crate::backend_stream::BackendStreams;
 use crate::balancer::Balancer;
 use crate::body::{RequestBody, Upload};
 use crate::dispatch::Dispatch;
-use crate::ingress::Shared;
 use crate::interim::Interim;
 use crate::pool::{BackendBody, Lease};
 use crate::rejection::Rejection;
@@ -29,6 +30,13 @@ use crate::telemetry::Observation;
 /// How often a request without a response checks the progress of its upload.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// What all requests to backends share.
+pub(crate) struct Forwarder {
+    pub(crate) hold: HoldLimits,
+    pub(crate) streams: BackendStreams,
+    pub(crate) retries: AtomicU64,
+}
 
 /// Where and how one request is sent.
 pub(crate) struct Forward<'a> {
@@ -46,14 +54,14 @@ impl Forward<'_> {
     pub(crate) async fn send(
         mut self,
         request: &mut Request<RequestBody>,
-        shared: &Shared,
+        forwarder: &Forwarder,
     ) -> Result<(Response<BackendBody>, Arc<Backend>), Rejection> {
         let is_http2 = request.version() == Version::HTTP_2;
         let upload = request.body().upload();
         let is_repeatable = upload.is_none() && request.method().is_safe();
         let replay = is_http2.then(|| request.body_mut().record()).flatten();
         let mut preferred = self.preferred;
-        let mut dispatch = Dispatch::new(self.balancer, &shared.config.limits.hold);
+        let mut dispatch = Dispatch::new(self.balancer, &forwarder.hold);
         let mut failure = Rejection::BackendFailed;
         while dispatch.has_attempts() {
             let backend = dispatch.next(preferred, &mut || buffered(request)).await?;
@@ -65,14 +73,14 @@ impl Forward<'_> {
                 lease = backend.pool.reuse(is_http2, is_repeatable);
             } else {
                 // The other pooled connections may be just as stale.
-                shared.retries.fetch_add(1, Relaxed);
+                forwarder.retries.fetch_add(1, Relaxed);
             }
             // A server may close an idle connection, which ends no session and ejects no task.
             let is_reused = lease.is_some();
             if !is_reused {
                 preferred = None;
                 // Boxed to keep the future of the common case small.
-                lease = Box::pin(connect(&backend, is_http2, shared))
+                lease = Box::pin(connect(&backend, is_http2, forwarder))
                     .await
                     .inspect_err(|it| failure = *it)
                     .ok();
@@ -138,13 +146,17 @@ fn is_unprocessed(error: &hyper::Error) -> bool {
 }
 
 /// The backend records a failure.
-async fn connect(backend: &Backend, is_http2: bool, shared: &Shared) -> Result<Lease, Rejection> {
+async fn connect(
+    backend: &Backend,
+    is_http2: bool,
+    forwarder: &Forwarder,
+) -> Result<Lease, Rejection> {
     let socket = backend
         .connect()
         .await
         .map_err(|_| Rejection::BackendFailed)?;
     let mut stream: Box<dyn HttpStream> =
-        Box::new(shared.streams.track(backend.address, socket, true));
+        Box::new(forwarder.streams.track(backend.address, socket, true));
     if let Some(tls) = backend.tls.clone() {
         let handshake = async move {
             let tls = tls.map_err(io::Error::other)?;

@@ -19,12 +19,12 @@ use tokio::net::TcpStream;
 use tokio::time::timeout;
 
 use crate::balancer::{Balancer, PortRef, UpstreamKey, Upstreams};
-use crate::body::{RequestBody, ResponseBody};
-use crate::forward::Forward;
-use crate::ingress::Shared;
-use crate::rejection::{Rejection, redirect};
-use crate::request::Origin;
-use crate::{headers, listener, path};
+use crate::body::RequestBody;
+use crate::forward::{Forward, Forwarder};
+use crate::origin::Origin;
+use crate::rejection::Rejection;
+use crate::response::{ResponseBody, redirect};
+use crate::{dialer, headers, path};
 
 const TIMEOUT: Duration = Duration::from_secs(10);
 /// A denial can carry a sign-in page.
@@ -96,7 +96,7 @@ impl ForwardAuth {
         request: &mut Request<RequestBody>,
         origin: &Origin,
         cookies: &mut Vec<HeaderValue>,
-        shared: &Shared,
+        forwarder: &Forwarder,
     ) -> Result<Option<Response<ResponseBody>>, Rejection> {
         let url = format!(
             "{}://{}{}",
@@ -107,7 +107,7 @@ impl ForwardAuth {
         let question = self
             .question(request, origin, &url)
             .map_err(|_| Rejection::BadPath)?;
-        let answer = match timeout(TIMEOUT, self.server.ask(question, shared)).await {
+        let answer = match timeout(TIMEOUT, self.server.ask(question, forwarder)).await {
             Ok(Ok(it)) if !(200..500).contains(&it.status().as_u16()) => {
                 Err(format!("status {}", it.status()))
             }
@@ -198,7 +198,7 @@ impl Server {
     async fn ask(
         &self,
         request: Request<Bytes>,
-        shared: &Shared,
+        forwarder: &Forwarder,
     ) -> Result<Response<Bytes>, String> {
         let balancer = match self {
             Self::Cluster(balancer) => balancer,
@@ -223,7 +223,7 @@ impl Server {
             in_flight: &mut in_flight,
         };
         let sent = forward
-            .send(&mut request.map(|_| RequestBody::default()), shared)
+            .send(&mut request.map(|_| RequestBody::default()), forwarder)
             .await;
         let (response, _) = sent.map_err(|it| format!("{it:?}"))?;
         let (head, body) = response.into_parts();
@@ -240,7 +240,7 @@ async fn dial(
     tls: Option<Result<BackendConnector, String>>,
 ) -> io::Result<Box<dyn HttpStream>> {
     let socket = TcpStream::connect(address).await?;
-    listener::configure(&socket)?;
+    dialer::configure(&socket)?;
     match tls.transpose().map_err(io::Error::other)? {
         Some(tls) => tls.connect(Box::new(socket), false).await,
         None => Ok(Box::new(socket)),

@@ -4,8 +4,9 @@ use std::net::{IpAddr, SocketAddr};
 
 use http::header::{CONNECTION, CONTENT_LENGTH, CONTENT_TYPE, COOKIE, TRANSFER_ENCODING, UPGRADE};
 use http::{HeaderMap, HeaderName, HeaderValue};
+use ipnet::IpNet;
 
-use crate::client::Client;
+use crate::peer::Peer;
 
 const FORWARDED_FOR: HeaderName = HeaderName::from_static("x-forwarded-for");
 pub(crate) const FORWARDED_HOST: HeaderName = HeaderName::from_static("x-forwarded-host");
@@ -40,15 +41,14 @@ pub(crate) fn is_grpc(headers: &HeaderMap) -> bool {
 }
 
 /// Whether the user's connection is encrypted, here or at a trusted load balancer.
-pub(crate) fn is_https(headers: &HeaderMap, client: &Client) -> bool {
-    client.is_tls
-        || client.is_trusted && headers.get(FORWARDED_PROTO).is_some_and(|it| it == "https")
+pub(crate) fn is_https(headers: &HeaderMap, peer: &Peer) -> bool {
+    peer.is_tls || peer.is_trusted && headers.get(FORWARDED_PROTO).is_some_and(|it| it == "https")
 }
 
 /// The user's address: the last hop that is not a trusted proxy. Earlier ones can be forged.
 /// `None` if a trusted proxy names something else.
-pub(crate) fn source(headers: &HeaderMap, client: &Client) -> Option<IpAddr> {
-    let (mut source, trusted) = (client.peer.ip(), &client.shared.config.trusted_proxies);
+pub(crate) fn source(headers: &HeaderMap, peer: &Peer, trusted: &[IpNet]) -> Option<IpAddr> {
+    let mut source = peer.remote.ip();
     let lists = headers.get_all(FORWARDED_FOR).into_iter().rev();
     for hop in lists.flat_map(|it| it.as_bytes().rsplit(|byte| *byte == b',')) {
         if !trusted.iter().any(|it| it.contains(&source)) {
@@ -108,14 +108,14 @@ pub(crate) fn remove_hop_by_hop(headers: &mut HeaderMap) {
 }
 
 /// Describes the client to the backend, and removes what an untrusted client claims.
-pub(crate) fn set_forwarded(headers: &mut HeaderMap, client: &Client, host: &HeaderValue) {
-    if !client.is_trusted {
+pub(crate) fn set_forwarded(headers: &mut HeaderMap, peer: &Peer, host: &HeaderValue) {
+    if !peer.is_trusted {
         remove_where(headers, is_forwarding);
     }
-    if headers.append(FORWARDED_FOR, client.address.clone()) {
+    if headers.append(FORWARDED_FOR, peer.address.clone()) {
         join(headers, FORWARDED_FOR, b", ");
     }
-    let scheme = if client.is_tls { "https" } else { "http" };
+    let scheme = if peer.is_tls { "https" } else { "http" };
     headers
         .entry(FORWARDED_PROTO)
         .or_insert(HeaderValue::from_static(scheme));

@@ -15,10 +15,11 @@ use http::{HeaderValue, Request, Response};
 use http_body_util::BodyExt as _;
 use hyper::body::{Body as _, Bytes, Frame};
 
-use crate::body::{Outgoing, RequestBody, Source};
-use crate::client::{Client, Exchange};
+use crate::body::{RequestBody, Source};
+use crate::client::Client;
 use crate::client_stream::ClientStream;
-use crate::connection::MAX_HEADER_BYTES;
+use crate::config::MAX_HEADER_BYTES;
+use crate::exchange::{Exchange, Outgoing};
 use crate::{headers, request};
 
 const MAX_STREAMS: u32 = 128;

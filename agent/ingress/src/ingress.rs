@@ -1,6 +1,5 @@
-//! The handle of an ingress, and the state that its tasks share.
+//! The handle of an ingress.
 
-use std::collections::BTreeSet;
 use std::io;
 use std::net::TcpListener;
 use std::os::fd::{AsFd as _, OwnedFd};
@@ -11,7 +10,6 @@ use std::sync::{Arc, Weak};
 use arc_swap::ArcSwap;
 use kelson_agent_catalog::Catalog;
 use kelson_model::discovery::Change;
-use kelson_model::id::TaskId;
 use kelson_model::route_access::NO_PASSWORDS_PROBLEM;
 use kelson_trust::SniAcceptor;
 use tokio::sync::{Semaphore, watch};
@@ -22,16 +20,16 @@ use crate::backend_stream::BackendStreams;
 use crate::certificates::Certificates;
 use crate::config::Config;
 use crate::dialer::{BackendSockets, Dialer};
+use crate::forward::Forwarder;
 use crate::listener::{self, Mode};
 use crate::passwords::Passwords;
-use crate::table::Table;
-use crate::tcp::{self, TcpListeners};
+use crate::shared::Shared;
+use crate::tcp_listeners;
+use crate::tcp_sockets::TcpListeners;
 use crate::telemetry::Recorder;
 use crate::updater::Updater;
 use crate::workers::Workers;
 
-/// The path at which load balancers check an ingress, for any host.
-pub const HEALTH_PATH: &str = "/.kelson/health";
 const MAX_REPORTED_TASKS: usize = 16;
 
 /// Serves the Routes of a catalog. Clones are the same ingress.
@@ -40,31 +38,6 @@ pub struct Ingress {
     catalog: Catalog,
     dialer: Dialer,
     shared: Arc<Shared>,
-}
-
-pub(crate) struct Shared {
-    pub(crate) config: Config,
-    pub(crate) table: ArcSwap<Table>,
-    pub(crate) certificates: Certificates,
-    pub(crate) passwords: Passwords,
-    pub(crate) tcp: TcpListeners,
-    /// Half of `connections`. TCP routes have no idle timeout, and must leave room for HTTP.
-    pub(crate) tcp_connections: Semaphore,
-    /// For each upstream whose TLS handshakes keep failing, one such task.
-    pub(crate) tls_failures: watch::Sender<BTreeSet<TaskId>>,
-    pub(crate) recorder: Arc<Recorder>,
-    pub(crate) streams: BackendStreams,
-    /// The body of the health path, with status 200 or 503.
-    pub(crate) health: watch::Sender<Result<&'static str, &'static str>>,
-    /// Set to ask the updater to apply the catalog, which then clears it.
-    pub(crate) is_flushing: watch::Sender<bool>,
-    pub(crate) connections: Arc<Semaphore>,
-    /// 0 without a TLS listener.
-    pub(crate) tls_port: AtomicU16,
-    pub(crate) is_draining: AtomicBool,
-    pub(crate) requests: AtomicU64,
-    pub(crate) retries: AtomicU64,
-    pub(crate) failures: AtomicU64,
 }
 
 impl Ingress {
@@ -80,7 +53,11 @@ impl Ingress {
         let shared = Arc::new(Shared {
             table: ArcSwap::default(),
             recorder: Arc::new(Recorder::new(&config.telemetry)),
-            streams: BackendStreams::default(),
+            forwarder: Forwarder {
+                hold: config.limits.hold,
+                streams: BackendStreams::default(),
+                retries: AtomicU64::default(),
+            },
             health: watch::Sender::new(Err("starting")),
             is_flushing: watch::Sender::default(),
             certificates: Certificates::load(config.state_dir.join("tls")),
@@ -92,7 +69,6 @@ impl Ingress {
             tls_port: AtomicU16::default(),
             is_draining: AtomicBool::default(),
             requests: AtomicU64::default(),
-            retries: AtomicU64::default(),
             failures: AtomicU64::default(),
             config,
         });
@@ -129,7 +105,7 @@ impl Ingress {
         open.map(|it| it.as_fd().try_clone_to_owned()).collect()
     }
 
-    /// Sets the answer at [`HEALTH_PATH`].
+    /// Sets the answer at [`crate::HEALTH_PATH`].
     pub fn set_health(&self, health: Result<&'static str, &'static str>) {
         if self.shared.health.send_replace(health) != health {
             tracing::info!(?health, "the health of the ingress has changed");
@@ -191,7 +167,7 @@ impl Ingress {
     pub fn counters(&self) -> Vec<(&'static str, u64)> {
         vec![
             ("requests", self.shared.requests.load(Relaxed)),
-            ("retries", self.shared.retries.load(Relaxed)),
+            ("retries", self.shared.forwarder.retries.load(Relaxed)),
             ("failures", self.shared.failures.load(Relaxed)),
             ("access_log_dropped", self.shared.recorder.dropped_lines()),
         ]
@@ -235,7 +211,7 @@ impl Ingress {
             shared.tls_port.store(socket.local_addr()?.port(), Relaxed);
         }
         if let Some(socket) = http.as_ref().or(https.as_ref()) {
-            accepting.spawn(tcp::listen(
+            accepting.spawn(tcp_listeners::listen(
                 socket.local_addr()?.ip(),
                 Arc::clone(shared),
                 Arc::clone(&workers),

@@ -7,16 +7,17 @@ use std::time::Duration;
 
 use http::HeaderValue;
 use kelson_trust::SniAcceptor;
-use socket2::{SockRef, TcpKeepalive};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{OwnedSemaphorePermit, watch};
 use tokio::time::timeout;
 use tracing::{debug, warn};
 
 use crate::client::{Activity, Client};
-use crate::client_stream::StreamState;
-use crate::ingress::Shared;
+use crate::dialer::configure;
+use crate::peer::Peer;
 use crate::proxy_protocol::{self, Header};
+use crate::shared::Shared;
+use crate::stream_state::StreamState;
 use crate::workers::Workers;
 use crate::{connection, tcp};
 
@@ -88,8 +89,8 @@ async fn serve(
         Header::Local | Header::Missing => [peer, stream.local_addr()?],
     };
     let [peer, local] = ends.map(|it| SocketAddr::new(it.ip().to_canonical(), it.port()));
-    let client = Arc::new(Client {
-        peer,
+    let peer = Peer {
+        remote: peer,
         local,
         address: HeaderValue::try_from(peer.ip().to_string()).map_err(io::Error::other)?,
         lacks_proxy_header: matches!(header, Header::Missing),
@@ -98,6 +99,9 @@ async fn serve(
             .trusted_proxies
             .iter()
             .any(|it| it.contains(&peer.ip())),
+    };
+    let client = Arc::new(Client {
+        peer,
         activity: Activity::default(),
         stream: StreamState::default(),
         shared,
@@ -108,14 +112,4 @@ async fn serve(
         Mode::Http(tls) => connection::serve(stream, tls, client).await,
         Mode::Tcp(port) => tcp::relay(stream, port, &client).await,
     }
-}
-
-/// Disables Nagle's algorithm, and detects a vanished peer of a silent stream within a minute.
-pub(crate) fn configure(stream: &TcpStream) -> io::Result<()> {
-    const KEEPALIVE: TcpKeepalive = TcpKeepalive::new()
-        .with_time(Duration::from_secs(30))
-        .with_interval(Duration::from_secs(10))
-        .with_retries(3);
-    stream.set_nodelay(true)?;
-    SockRef::from(stream).set_tcp_keepalive(&KEEPALIVE)
 }

@@ -10,7 +10,7 @@ use std::task::{Context, Poll, ready};
 
 use hyper::body::{Bytes, Frame};
 
-use crate::body::{BoxError, Polled, Source};
+use crate::frames::{BoxError, Frames, Polled};
 
 /// Above the initial flow-control window of common servers, which bounds what they can refuse.
 const MAX_BYTES: usize = 2 << 20;
@@ -20,8 +20,8 @@ const FRAME_BYTES: usize = 128;
 
 static TOTAL_BYTES: AtomicUsize = AtomicUsize::new(0);
 
-struct Tape {
-    source: Source,
+struct Tape<S> {
+    source: S,
     has_ended: bool,
     frames: Vec<Frame<Bytes>>,
     /// Its share of [`TOTAL_BYTES`].
@@ -34,12 +34,12 @@ struct Tape {
 }
 
 /// Starts the body again. Dropping it ends the recording.
-pub(crate) struct Recording(Arc<Mutex<Tape>>);
+pub(crate) struct Recording<S>(Arc<Mutex<Tape<S>>>);
 
 /// The body of one attempt.
-pub(crate) struct Reader(Arc<Mutex<Tape>>, usize);
+pub(crate) struct Reader<S>(Arc<Mutex<Tape<S>>>, usize);
 
-fn lock(tape: &Mutex<Tape>) -> MutexGuard<'_, Tape> {
+fn lock<S>(tape: &Mutex<Tape<S>>) -> MutexGuard<'_, Tape<S>> {
     tape.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
@@ -51,7 +51,7 @@ fn copy_of(frame: &Frame<Bytes>) -> Frame<Bytes> {
     }
 }
 
-impl Tape {
+impl<S> Tape<S> {
     fn record(&mut self, frame: &Frame<Bytes>) {
         let size = frame.data_ref().map_or(0, Bytes::len) + FRAME_BYTES;
         self.bytes += size;
@@ -81,14 +81,14 @@ impl Tape {
     }
 }
 
-impl Drop for Tape {
+impl<S> Drop for Tape<S> {
     fn drop(&mut self) {
         TOTAL_BYTES.fetch_sub(self.bytes, Relaxed);
     }
 }
 
-impl Recording {
-    pub(crate) fn start(source: Source) -> (Self, Reader) {
+impl<S> Recording<S> {
+    pub(crate) fn start(source: S) -> (Self, Reader<S>) {
         let tape = Arc::new(Mutex::new(Tape {
             source,
             has_ended: false,
@@ -102,7 +102,7 @@ impl Recording {
     }
 
     /// The body from its start; `None` if a limit was reached.
-    pub(crate) fn rewind(&self) -> Option<Reader> {
+    pub(crate) fn rewind(&self) -> Option<Reader<S>> {
         let mut tape = lock(&self.0);
         tape.is_recording.then(|| {
             tape.attempt += 1;
@@ -112,7 +112,7 @@ impl Recording {
     }
 }
 
-impl Drop for Recording {
+impl<S> Drop for Recording<S> {
     fn drop(&mut self) {
         let mut tape = lock(&self.0);
         tape.is_recording = false;
@@ -120,8 +120,8 @@ impl Drop for Recording {
     }
 }
 
-impl Reader {
-    pub(crate) fn poll_frame(&mut self, context: &mut Context<'_>) -> Polled<BoxError> {
+impl<S: Frames> Frames for Reader<S> {
+    fn poll_frame(&mut self, context: &mut Context<'_>) -> Polled<BoxError> {
         let mut tape = lock(&self.0);
         // The stream of an earlier attempt is closed, which ends its task.
         if tape.attempt != self.1 {
@@ -146,18 +146,17 @@ impl Reader {
         Poll::Ready(frame)
     }
 
-    pub(crate) fn is_finished(&self) -> bool {
+    fn is_finished(&self) -> bool {
         let tape = lock(&self.0);
         tape.position >= tape.frames.len() && (tape.has_ended || tape.source.is_finished())
     }
 
-    /// The rest of the declared length.
-    pub(crate) fn length(&self) -> Option<u64> {
+    fn length(&self) -> Option<u64> {
         let tape = lock(&self.0);
         Some(tape.source.length()? + tape.unsent())
     }
 
-    pub(crate) fn buffered(&self) -> u64 {
+    fn buffered(&mut self) -> u64 {
         let mut tape = lock(&self.0);
         tape.source.buffered() + tape.unsent()
     }

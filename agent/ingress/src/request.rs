@@ -1,7 +1,6 @@
 //! Validates, routes and admits a request, and answers those that reach no backend.
 
 use std::borrow::Cow;
-use std::net::IpAddr;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
@@ -12,33 +11,24 @@ use hyper::upgrade::{self, OnUpgrade};
 use hyper_util::rt::TokioIo;
 use kelson_agent_catalog::InFlight;
 
-use crate::body::{Outgoing, RequestBody, ResponseBody};
-use crate::client::{Client, Exchange};
+use crate::body::RequestBody;
+use crate::client::Client;
+use crate::exchange::{Exchange, Outgoing};
 use crate::forward::Forward;
-use crate::ingress::HEALTH_PATH;
+use crate::origin::Origin;
 use crate::rate_limit::Slot;
-use crate::rejection::{Rejection, into_grpc_status, redirect, text};
+use crate::rejection::Rejection;
+use crate::response::{ResponseBody, into_grpc_status, redirect, rejected, text};
 use crate::table::{Matched, Table};
 use crate::telemetry::Observation;
 use crate::translate::{Hop, has_transfer_coding};
 use crate::{filters, headers, path};
 
+/// The path at which load balancers check an ingress, for any host.
+pub const HEALTH_PATH: &str = "/.kelson/health";
 const CHALLENGE_PREFIX: &str = "/.well-known/acme-challenge/";
 /// A request ID, `Via` and three forwarding headers.
 const ADDED_HEADERS: usize = 5;
-
-/// The user's side of a request.
-pub(crate) struct Origin {
-    pub(crate) authority: Authority,
-    is_https: bool,
-    source: Option<IpAddr>,
-}
-
-impl Origin {
-    pub(crate) fn scheme(&self) -> &'static str {
-        if self.is_https { "https" } else { "http" }
-    }
-}
 
 pub(crate) async fn handle(
     mut request: Request<RequestBody>,
@@ -53,9 +43,10 @@ pub(crate) async fn handle(
     exchange.client.shared.requests.fetch_add(1, Relaxed);
     // If this fails, the map grows step by step.
     let _ = request.headers_mut().try_reserve(ADDED_HEADERS);
+    let (peer, config) = (&exchange.client.peer, &exchange.client.shared.config);
     exchange
         .observation
-        .begin_request(&mut request, &exchange.client);
+        .begin_request(&mut request, peer, config);
     // Borrowed, because each async function that owns it adds two copies to the future.
     let response = route(&mut request, &mut exchange).await;
     drop(request);
@@ -87,7 +78,7 @@ fn reject(rejection: Rejection, exchange: &mut Exchange) -> Response<ResponseBod
     let (client, observation) = (&exchange.client, &mut exchange.observation);
     observation.set_meter(&client.shared.recorder.unmatched);
     observation.set_outcome(rejection.outcome());
-    let response = rejection.response();
+    let response = rejected(rejection);
     client
         .shared
         .failures
@@ -107,10 +98,11 @@ async fn route(
     if path == "*" && request.method() == Method::OPTIONS {
         return Ok(answer_as_server(StatusCode::OK));
     }
+    let trusted = &client.shared.config.trusted_proxies;
     let origin = Origin {
         authority: validate(request, client)?,
-        is_https: headers::is_https(request.headers(), client),
-        source: headers::source(request.headers(), client),
+        is_https: headers::is_https(request.headers(), &client.peer),
+        source: headers::source(request.headers(), &client.peer, trusted),
     };
     let matched = {
         let (table, name) = (
@@ -174,7 +166,8 @@ async fn serve(
     exchange: &mut Exchange,
 ) -> Result<Response<ResponseBody>, Rejection> {
     let (rule, client) = (&matched.rule, &exchange.client);
-    let hop = Hop::take(request, &origin.authority, client)?;
+    let (passwords, forwarder) = (&client.shared.passwords, &client.shared.forwarder);
+    let hop = Hop::take(request, &origin.authority, &client.peer)?;
     for name in rule.identity_headers.iter() {
         headers::remove_spellings(request.headers_mut(), name);
     }
@@ -186,7 +179,7 @@ async fn serve(
         // Boxed to keep the future of the common case small.
         if guard.authenticates()
             && let Some(denial) =
-                Box::pin(guard.authenticate(request, origin, cookies, &client.shared)).await?
+                Box::pin(guard.authenticate(request, origin, cookies, passwords, forwarder)).await?
         {
             return Ok(denial);
         }
@@ -211,7 +204,7 @@ async fn serve(
         observation: Some(&mut exchange.observation),
         in_flight: &mut exchange.in_flight,
     };
-    let (mut response, backend) = forward.send(request, &client.shared).await?;
+    let (mut response, backend) = forward.send(request, forwarder).await?;
     if let Some(sticky) = &rule.sticky
         && session.is_none_or(|it| it.task != backend.task)
     {
@@ -278,7 +271,7 @@ fn answer_health(client: &Client) -> Response<ResponseBody> {
 
 /// Rejects what a backend could read differently than the ingress, and returns the authority.
 fn validate(request: &Request<RequestBody>, client: &Client) -> Result<Authority, Rejection> {
-    if client.lacks_proxy_header {
+    if client.peer.lacks_proxy_header {
         return Err(Rejection::NoProxyHeader);
     }
     if request.method() == Method::CONNECT {
@@ -296,7 +289,7 @@ fn validate(request: &Request<RequestBody>, client: &Client) -> Result<Authority
         (Some(authority), _, None) => Some(authority.clone()),
         (None, Some(host), None) => Authority::try_from(host.as_bytes()).ok(),
         (None, None, _) if request.version() == Version::HTTP_10 => {
-            client.local.to_string().parse().ok()
+            client.peer.local.to_string().parse().ok()
         }
         _ => None,
     };

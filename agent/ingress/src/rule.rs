@@ -15,8 +15,15 @@ use crate::filters::{HeaderChanges, fields};
 use crate::headers::is_same_name;
 use crate::path::NormalPath;
 use crate::sticky::Sticky;
-use crate::tcp::TcpRoute;
 use crate::telemetry::{Meter, Protocol, Recorder};
+
+pub(crate) struct TcpRoute {
+    pub(crate) listen: u16,
+    pub(crate) balancer: Balancer,
+    pub(crate) meter: Arc<Meter>,
+    pub(crate) guard: Option<Arc<Guard>>,
+    pub(crate) proxy_protocol: Option<kelson_model::route::ProxyProtocol>,
+}
 
 /// It holds the counters of its limits, so it is kept while its specification is unchanged.
 pub(crate) struct Route {

@@ -5,20 +5,15 @@ use std::sync::Arc;
 
 use http::header::COOKIE;
 use http::{HeaderMap, HeaderValue};
-use kelson_model::id::Digest;
 use kelson_model::route;
 
-use crate::backend_health::Backend;
+use crate::backend_health::{Backend, short_hash};
 use crate::balancer::Balancer;
 
 pub(crate) struct Sticky {
     /// The cookie's name and `=`.
     prefix: String,
     attributes: String,
-}
-
-pub(crate) fn short_hash(text: &str) -> String {
-    Digest::of(text.as_bytes()).hex().chars().take(16).collect()
 }
 
 impl Sticky {

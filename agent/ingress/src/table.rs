@@ -13,8 +13,7 @@ use crate::access::Guard;
 use crate::body::RequestBody;
 use crate::path::NormalPath;
 use crate::rejection::Rejection;
-use crate::rule::{Route, Rule};
-use crate::tcp::TcpRoute;
+use crate::rule::{Route, Rule, TcpRoute};
 
 /// Immutable; endpoints change inside its upstreams.
 #[derive(Default)]

@@ -9,10 +9,10 @@ use hyper::body::Body;
 use kelson_model::route::{self, BackendProtocol};
 
 use crate::body::RequestBody;
-use crate::client::Client;
 use crate::filters::replace_path;
 use crate::headers;
 use crate::interim::Interim;
+use crate::peer::Peer;
 use crate::rejection::Rejection;
 use crate::rule::Rule;
 
@@ -30,7 +30,7 @@ impl Hop {
     pub(crate) fn take(
         request: &mut Request<RequestBody>,
         authority: &Authority,
-        client: &Client,
+        peer: &Peer,
     ) -> Result<Self, Rejection> {
         let (version, is_absolute) = (request.version(), request.uri().authority().is_some());
         let fields = request.headers_mut();
@@ -45,7 +45,7 @@ impl Hop {
             .or_else(|| authority.as_str().try_into().ok())
             .ok_or(Rejection::BadHost)?;
         headers::remove_hop_by_hop(fields);
-        headers::set_forwarded(fields, client, &host);
+        headers::set_forwarded(fields, peer, &host);
         fields.insert(HOST, host);
         let via = match version {
             Version::HTTP_10 => "1.0 kelson",

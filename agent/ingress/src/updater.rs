@@ -17,8 +17,8 @@ use tokio::time::{MissedTickBehavior, interval};
 
 use crate::balancer::{Upstream, UpstreamKey};
 use crate::dialer::Dialer;
-use crate::ingress::Shared;
 use crate::rule::Route;
+use crate::shared::Shared;
 use crate::table::Table;
 
 const SWEEP_INTERVAL: Duration = Duration::from_secs(1);
@@ -84,6 +84,7 @@ impl Updater {
                 .iter()
                 .flat_map(|it| it.ports.iter().map(|port| it.target(port)));
             self.shared
+                .forwarder
                 .streams
                 .abort(ports.filter(|it| ejections.get(*it) == Some(Ejection::Dead)));
         }
@@ -204,7 +205,10 @@ impl Updater {
                 let deposed = before
                     .iter()
                     .filter(|old| backends.iter().all(|it| it.task != old.task));
-                self.shared.streams.abort(deposed.map(|it| it.address));
+                self.shared
+                    .forwarder
+                    .streams
+                    .abort(deposed.map(|it| it.address));
             }
             let ignored = is_overloaded(backends.iter().map(|it| ejections.get(it.address)))
                 .then_some(Ejection::Silent);
@@ -235,7 +239,7 @@ impl Updater {
             }
             !upstreams.is_empty()
         });
-        self.shared.streams.forget_closed();
+        self.shared.forwarder.streams.forget_closed();
         let upstreams = self.upstreams.values().flat_map(HashMap::values);
         let failing = upstreams.filter_map(|all| {
             all.backends()

@@ -18,9 +18,11 @@ use super::meter::{Meter, Series};
 use super::request_id::{self, REQUEST_ID};
 use crate::backend_health::Backend;
 use crate::balancer::Balancer;
-use crate::body::{RequestBody, ResponseBody, Upload};
-use crate::client::Client;
+use crate::body::{RequestBody, Upload};
+use crate::config::Config;
 use crate::headers;
+use crate::peer::Peer;
+use crate::response::ResponseBody;
 
 /// It records nothing until it has begun and has a meter.
 #[derive(Default)]
@@ -44,26 +46,31 @@ pub(crate) struct Observation {
 }
 
 impl Observation {
-    pub(crate) fn begin(&mut self, client: &Client, source: Option<IpAddr>) {
-        let settings = &client.shared.config.telemetry;
+    pub(crate) fn begin(&mut self, peer: &Peer, config: &Config, source: Option<IpAddr>) {
+        let settings = &config.telemetry;
         self.started = (settings.metrics || settings.access_log).then(Instant::now);
         if settings.access_log {
             self.line.0.reserve(512);
-            match source.filter(|it| *it != client.peer.ip()) {
+            match source.filter(|it| *it != peer.remote.ip()) {
                 Some(forwarded) => self.line.add("client", Some(forwarded)),
-                None => self.line.add("client", client.address.to_str().ok()),
+                None => self.line.add("client", peer.address.to_str().ok()),
             }
         }
     }
 
     /// Begins, and gives the request an ID.
-    pub(crate) fn begin_request(&mut self, request: &mut Request<RequestBody>, client: &Client) {
-        let source = client
+    pub(crate) fn begin_request(
+        &mut self,
+        request: &mut Request<RequestBody>,
+        peer: &Peer,
+        config: &Config,
+    ) {
+        let source = peer
             .is_trusted
-            .then(|| headers::source(request.headers(), client));
-        self.begin(client, source.flatten());
+            .then(|| headers::source(request.headers(), peer, &config.trusted_proxies));
+        self.begin(peer, config, source.flatten());
         self.upload = request.body().upload();
-        if client.shared.config.telemetry.request_ids {
+        if config.telemetry.request_ids {
             self.request_id = request_id::ensure(request.headers_mut());
         }
         let (line, uri, fields) = (&mut self.line, request.uri(), request.headers());
