@@ -6,6 +6,10 @@ use std::sync::atomic::Ordering::Relaxed;
 
 use axum::http::header::{CONNECTION, CONTENT_TYPE};
 use axum::routing::get;
+use prometheus_client::encoding::prometheus_text;
+use prometheus_client::metrics::counter::ConstCounter;
+use prometheus_client::metrics::gauge::ConstGauge;
+use prometheus_client::registry::Registry;
 
 use crate::node::Node;
 
@@ -22,38 +26,42 @@ pub(crate) async fn serve(node: Arc<Node>, listener: std::net::TcpListener) -> i
 }
 
 fn render(node: &Node) -> String {
-    let report = node.status().report;
-    let mut text = String::new();
-    let mut add = |kind: &str, name: &str, value: u64| {
-        text += &format!("# TYPE kelson_{name} {kind}\nkelson_{name} {value}\n");
+    let (report, catalog) = (node.status().report, &node.catalog);
+    let mut registry = Registry::with_prefix("kelson");
+    let mut gauge = |name: &str, help: &str, value: u64| {
+        registry.register(format!("proxy_{name}"), help, ConstGauge::new(value));
     };
-    add(
-        "gauge",
-        "proxy_is_synced",
-        node.is_synced.load(Relaxed).into(),
+    let is_synced = node.is_synced.load(Relaxed).into();
+    gauge(
+        "is_synced",
+        "1 while changes arrive from the kernel",
+        is_synced,
     );
-    add(
-        "gauge",
-        "proxy_services",
-        node.catalog.services().len() as u64,
-    );
-    add(
-        "gauge",
-        "proxy_ejected_ports",
-        node.catalog.ejections().count() as u64,
-    );
-    add("gauge", "proxy_problems", report.problems.len() as u64);
-    add("counter", "proxy_firewall_repairs_total", report.repairs);
-    add("gauge", "proxy_held_requests", node.catalog.load().held());
-    for (name, value) in node.catalog.load().counters() {
-        add("counter", &format!("proxy_{name}_total"), value);
+    let services = catalog.services().len() as u64;
+    gauge("services", "Services in the catalog", services);
+    let ejected = catalog.ejections().count() as u64;
+    gauge("ejected_ports", "Ports that fail their probes", ejected);
+    gauge("problems", "Current problems", report.problems.len() as u64);
+    let held = catalog.load().held();
+    gauge("held_requests", "Requests that wait for a task", held);
+
+    let mut counters = |part: &str, help: &str, totals: &[(&str, u64)]| {
+        for (name, value) in totals {
+            let help = format!("{help}: {}", name.replace('_', " "));
+            registry.register(format!("{part}_{name}"), help, ConstCounter::new(*value));
+        }
+    };
+    counters("proxy", "Proxy", &[("firewall_repairs", report.repairs)]);
+    counters("proxy", "Held requests", &catalog.load().counters());
+    counters("dns", "DNS server", &node.dns.counters());
+    if let Some(ingress) = &node.ingress {
+        counters("ingress", "Ingress", &ingress.counters());
     }
-    for (name, value) in node.dns.counters() {
-        add("counter", &format!("dns_{name}_total"), value);
+
+    let mut page = String::new();
+    if let Err(error) = prometheus_text::encode(&mut page, &registry) {
+        tracing::error!(%error, "cannot encode the metrics");
     }
-    for (name, value) in node.ingress.iter().flat_map(|it| it.counters()) {
-        add("counter", &format!("ingress_{name}_total"), value);
-    }
-    text.extend(node.ingress.iter().map(|it| it.route_metrics()));
-    text
+    page.extend(node.ingress.iter().map(|it| it.route_metrics()));
+    page
 }

@@ -11,6 +11,7 @@ use http_body_util::{BodyExt as _, Limited};
 use kelson_model::quantity::Millis;
 use kelson_model::template::Scheme;
 use kelson_trust::{HttpClient, HttpStream, connect_unverified, explain};
+use percent_encoding::{AsciiSet, utf8_percent_encode};
 use tokio::net::TcpStream;
 use tokio::sync::watch;
 
@@ -121,14 +122,17 @@ async fn exchange(to: Target<'_>, recorded: watch::Sender<Vec<u8>>) -> io::Resul
 
 /// The path as written if it is a valid URI, else with the offending bytes percent-encoded.
 fn target(path: &str) -> String {
+    /// Besides these, all bytes beyond ASCII are encoded.
+    const INVALID: &AsciiSet = &AsciiSet::EMPTY
+        .add(b'"')
+        .add(b'<')
+        .add(b'>')
+        .add(b'`')
+        .add(0x7f);
     if path.parse::<Uri>().is_ok() {
         return path.to_owned();
     }
-    let encode = |byte: u8| match byte {
-        b'"' | b'<' | b'>' | b'`' | 0x7f.. => format!("%{byte:02X}"),
-        _ => char::from(byte).to_string(),
-    };
-    path.bytes().map(encode).collect()
+    utf8_percent_encode(path, INVALID).to_string()
 }
 
 #[cfg(test)]

@@ -1,84 +1,112 @@
 //! Renders the counters of Routes in Prometheus' text format.
 
-use std::fmt::{self, Write as _};
+use std::fmt;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
 use kelson_telemetry::{LATENCY_BOUNDS_MICROS, Outcome};
+use prometheus_client::collector::Collector;
+use prometheus_client::encoding::{DescriptorEncoder, NoLabelSet, prometheus_text};
+use prometheus_client::metrics::MetricType::{Counter, Gauge, Histogram};
+use prometheus_client::registry::Registry;
 
 use super::meter::{Meter, Series};
 
+type Labels = [(&'static str, String); 6];
+
+/// One series at the time of a scrape.
+#[derive(Debug)]
+struct Sample {
+    labels: Labels,
+    /// By outcome.
+    requests: Vec<(&'static str, u64)>,
+    errors: u64,
+    retries: u64,
+    active: u64,
+    /// Upper bounds in seconds, with counts that are not cumulative.
+    buckets: Vec<(f64, u64)>,
+    latency_seconds: f64,
+}
+
+#[derive(Debug)]
+struct Scrape(Vec<Sample>);
+
 pub(super) fn render(meters: &[Arc<Meter>]) -> Result<String, fmt::Error> {
-    let family = |name: &str, kind: &str, help: &str| {
-        format!("# HELP kelson_route_{name} {help}\n# TYPE kelson_route_{name} {kind}\n")
-    };
-    let mut requests = family("requests_total", "counter", "Requests and TCP connections");
-    let mut errors = family(
-        "errors_total",
-        "counter",
-        "Requests that failed on the serving side",
-    );
-    let mut retries = family(
-        "retries_total",
-        "counter",
-        "Failed attempts that were repeated",
-    );
-    let mut active = family(
-        "active_requests",
-        "gauge",
-        "Requests in flight and open tunnels",
-    );
-    let mut latency = family(
-        "latency_seconds",
-        "histogram",
-        "Time to the response headers",
-    );
+    let mut samples = Vec::new();
     for meter in meters {
-        for series in meter.all() {
-            let (labels, totals) = (labels(meter, &series), series.totals());
-            for (outcome, count) in Outcome::ALL
-                .map(Outcome::as_str)
-                .iter()
-                .zip(&totals.outcomes)
-            {
-                writeln!(
-                    requests,
-                    "kelson_route_requests_total{{{labels},outcome=\"{outcome}\"}} {count}"
-                )?;
-            }
-            for (text, name, value) in [
-                (&mut errors, "errors_total", totals.count(Outcome::is_error)),
-                (&mut retries, "retries_total", series.retries.load(Relaxed)),
-                (&mut active, "active_requests", series.active.load(Relaxed)),
-            ] {
-                writeln!(text, "kelson_route_{name}{{{labels}}} {value}")?;
-            }
-            let (name, mut count) = ("kelson_route_latency_seconds", 0);
-            let bounds = LATENCY_BOUNDS_MICROS
-                .map(seconds)
-                .into_iter()
-                .chain(["+Inf".to_owned()]);
-            for (bound, added) in bounds.zip(&totals.latencies) {
-                count += added;
-                writeln!(latency, "{name}_bucket{{{labels},le=\"{bound}\"}} {count}")?;
-            }
-            writeln!(
-                latency,
-                "{name}_sum{{{labels}}} {}",
-                seconds(totals.latency_micros)
-            )?;
-            writeln!(latency, "{name}_count{{{labels}}} {count}")?;
+        samples.extend(meter.all().into_iter().map(|it| Sample::new(meter, &it)));
+    }
+    let (mut registry, mut page) = (Registry::with_prefix("kelson_route"), String::new());
+    registry.register_collector(Box::new(Scrape(samples)));
+    prometheus_text::encode(&mut page, &registry).map(|()| page)
+}
+
+impl Sample {
+    fn new(meter: &Meter, series: &Series) -> Self {
+        let totals = series.totals();
+        let outcomes = Outcome::ALL.map(Outcome::as_str).into_iter();
+        let bounds = LATENCY_BOUNDS_MICROS.map(seconds).into_iter();
+        let bounds = bounds.chain([f64::INFINITY]);
+        Self {
+            labels: labels(meter, series),
+            requests: outcomes.zip(totals.outcomes.iter().copied()).collect(),
+            errors: totals.count(Outcome::is_error),
+            retries: series.retries.load(Relaxed),
+            active: series.active.load(Relaxed),
+            buckets: bounds.zip(totals.latencies.iter().copied()).collect(),
+            latency_seconds: seconds(totals.latency_micros),
         }
     }
-    Ok([requests, errors, retries, active, latency].concat())
 }
 
-fn seconds(micros: u64) -> String {
-    (micros as f64 / 1e6).to_string()
+impl Collector for Scrape {
+    fn encode(&self, mut page: DescriptorEncoder) -> fmt::Result {
+        let help = "Requests and TCP connections";
+        let mut family = page.encode_descriptor("requests", help, None, Counter)?;
+        for sample in &self.0 {
+            for (outcome, count) in &sample.requests {
+                let labels = (sample.labels.as_slice(), [("outcome", *outcome)]);
+                let mut metric = family.encode_family(&labels)?;
+                metric.encode_counter::<NoLabelSet, _, u64>(count, None)?;
+            }
+        }
+        let help = "Requests that failed on the serving side";
+        let mut family = page.encode_descriptor("errors", help, None, Counter)?;
+        for sample in &self.0 {
+            let mut metric = family.encode_family(&sample.labels)?;
+            metric.encode_counter::<NoLabelSet, _, u64>(&sample.errors, None)?;
+        }
+        let help = "Failed attempts that were repeated";
+        let mut family = page.encode_descriptor("retries", help, None, Counter)?;
+        for sample in &self.0 {
+            let mut metric = family.encode_family(&sample.labels)?;
+            metric.encode_counter::<NoLabelSet, _, u64>(&sample.retries, None)?;
+        }
+        let help = "Requests in flight and open tunnels";
+        let mut family = page.encode_descriptor("active_requests", help, None, Gauge)?;
+        for sample in &self.0 {
+            let mut metric = family.encode_family(&sample.labels)?;
+            metric.encode_gauge(&sample.active)?;
+        }
+        let help = "Time to the response headers";
+        let mut family = page.encode_descriptor("latency_seconds", help, None, Histogram)?;
+        for sample in &self.0 {
+            let (sum, count) = (
+                sample.latency_seconds,
+                sample.buckets.iter().map(|it| it.1).sum(),
+            );
+            let mut metric = family.encode_family(&sample.labels)?;
+            metric.encode_histogram::<NoLabelSet>(sum, count, &sample.buckets, None)?;
+        }
+        Ok(())
+    }
 }
 
-/// The values are validated names, which need no escaping.
-fn labels(meter: &Meter, series: &Series) -> String {
+fn seconds(micros: u64) -> f64 {
+    micros as f64 / 1e6
+}
+
+fn labels(meter: &Meter, series: &Series) -> Labels {
     let (namespace, route) = meter
         .route
         .as_ref()
@@ -87,12 +115,13 @@ fn labels(meter: &Meter, series: &Series) -> String {
         .workload
         .as_ref()
         .map_or(("", ""), |it| (&it.kind, &it.name));
-    format!(
-        "namespace={namespace:?},route={route:?},protocol={:?},kind={kind:?},workload={workload:?},generation={:?}",
-        meter.protocol.as_str(),
-        series
-            .generation
-            .map(|it| it.to_string())
-            .unwrap_or_default(),
-    )
+    let generation = series.generation.map(|it| it.to_string());
+    [
+        ("namespace", namespace.to_owned()),
+        ("route", route.to_owned()),
+        ("protocol", meter.protocol.as_str().to_owned()),
+        ("kind", kind.to_owned()),
+        ("workload", workload.to_owned()),
+        ("generation", generation.unwrap_or_default()),
+    ]
 }

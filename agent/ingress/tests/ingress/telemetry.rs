@@ -201,6 +201,13 @@ async fn the_ingress_counts_its_own_errors_against_the_workload_across_route_cha
         it.sum("latency_seconds_bucket", "generation='1',le='0.05'"),
         0
     );
+    for bound in ["0.001", "1", "60", "+Inf"] {
+        let labels = format!("generation=\"1\",le=\"{bound}\"}}");
+        assert!(
+            it.proxy.ingress.route_metrics().contains(&labels),
+            "{labels}"
+        );
+    }
     let Some(prometheus) = Package::find("prometheus").unwrap() else {
         return;
     };
