@@ -11,8 +11,9 @@ use std::time::Duration;
 
 use kelson_agent_network::nftables::{Kind, Table, TableId};
 use kelson_agent_network::{
-    HostFirewall, Network, NetworkError, PortFilter, PortMapping, PortScope, Published, Sandbox,
-    Subnet, cluster_nsswitch_conf, cluster_resolv_conf, lists_twin, release_orphaned_ports,
+    HostFirewall, HostPorts, Netns, Network, NetworkError, PortFilter, PortMapping, PortScope,
+    Published, Sandbox, Subnet, cluster_nsswitch_conf, cluster_resolv_conf, lists_twin,
+    release_orphaned_ports,
 };
 use kelson_testkit::{Look, containers, wait_for};
 
@@ -208,6 +209,51 @@ fn a_persistent_table_outlives_its_owner_until_it_is_replaced_or_removed() {
         })
     };
     wait_for("the holder exits", DEADLINE, look).unwrap();
+}
+
+/// A renamed table would stay behind on an upgraded node.
+#[test]
+fn tables_keep_their_released_names() {
+    for (kind, name) in [
+        (Kind::Containers, "kelson_000000ab"),
+        (Kind::Nodes, "kelson_nodes_000000ab"),
+        (Kind::Ports, "kelson_ports_000000ab"),
+        (Kind::Tunnel, "kelson_tunnel_000000ab"),
+        (Kind::Policy, "kelson_policy_000000ab"),
+        (Kind::VirtualIps, "kelson_vip_000000ab"),
+        (Kind::VirtualIpsCopy, "kelson_vip_000000ab_copy"),
+    ] {
+        assert_eq!(TableId::new(kind, 0xab).to_string(), name);
+    }
+}
+
+#[test]
+fn a_rootless_agent_maps_more_ports_than_one_transaction_holds() {
+    if !containers::enter() {
+        return;
+    }
+    let router = Netns::create().unwrap();
+    let network = network().within(router.clone());
+    let port = |host| PortMapping {
+        is_udp: false,
+        host,
+        container: 80,
+        scope: PortScope::Loopback,
+    };
+    // The first installs the table, and the second replaces each of its elements.
+    for task in [1, 2] {
+        let address = Subnet::default().gateway().to_bits() + task;
+        let published = Published {
+            address: address.into(),
+            ports: (20_000..24_000).map(port).collect(),
+        };
+        network.publish(task.into(), published.clone()).unwrap();
+        let read = || HostPorts::of_agent(Path::new("agent"));
+        let mut mapped = router.enter(read).unwrap().unwrap();
+        mapped.sort_by_key(|it| it.1.host);
+        assert!(mapped.iter().all(|it| it.0 == published.address));
+        assert!(mapped.iter().map(|it| &it.1).eq(&published.ports));
+    }
 }
 
 #[test]
