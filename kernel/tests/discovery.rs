@@ -261,6 +261,17 @@ async fn a_snapshot_has_resolved_addresses_and_only_changed_endpoints_follow_it(
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn an_ingress_that_would_ignore_restrictions_gets_no_routes() {
+    let folder = tempfile::tempdir().unwrap();
+    let address = support::serve(&support::start(folder.path()).await).await;
+    let open = serde_json::json!({"open": {"services": [], "isIngress": true}});
+    let open = serde_json::from_value(open).unwrap();
+    let refused = Watcher::open_with(&address, &open, |_| true).await;
+    let status = refused.map(drop).unwrap_err();
+    assert!(status.message().contains("upgrade its agent"), "{status}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_reconnecting_proxy_gets_only_the_nodes_that_changed() {
     let folder = tempfile::tempdir().unwrap();
     let kernel = support::start(folder.path()).await;

@@ -294,8 +294,8 @@ pub enum Change {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", rename_all_fields = "camelCase")]
 pub enum Interest {
-    /// Opens the stream. Only members of cluster version 4 read `acknowledges`, `wants_nodes`,
-    /// `route_version` and `reports_load`, so a proxy always sets them.
+    /// Opens the stream. Only members of cluster version 4 read `acknowledges`, `wants_nodes` and
+    /// `reports_load`, so a proxy always sets them.
     Open {
         /// The services that its tasks have looked up.
         services: Vec<ScopedName>,

@@ -14,8 +14,6 @@ use crate::object::is_valid_name;
 use crate::policy::{AllowList, Policy};
 use crate::spec::Spec;
 
-/// The start of the name of a tunnel device.
-pub const TUNNEL_PREFIX: &str = "kelson-";
 /// The bytes that WireGuard adds to a packet. VXLAN adds fewer.
 pub const TUNNEL_OVERHEAD: u32 = 60;
 /// The attribute of an agent that can route in its host's network namespace.

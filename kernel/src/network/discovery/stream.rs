@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use futures_util::{StreamExt, stream};
 use kelson_model::discovery::{Change, Interest, ScopedName};
+use kelson_model::feature::Feature;
 use kelson_model::id::{AgentId, Index, TaskId};
 use kelson_proto::PAGE;
 use kelson_proto::v1::discovery_server::Discovery;
@@ -140,11 +141,18 @@ impl Discovery for DiscoveryService {
             services,
             is_ingress,
             known_nodes,
+            route_version,
             ..
         } = interest_of(&first)?
         else {
             return Err(Status::invalid_argument("the first request must be `open`"));
         };
+        // It would ignore the restrictions of a Route.
+        if is_ingress && route_version < Some(Feature::ExtendedRoutes.since()) {
+            return Err(Status::failed_precondition(
+                "this ingress is more than one release behind; upgrade its agent",
+            ));
+        }
         // Such a proxy serves its stored catalog meanwhile, and no outside client.
         if known_nodes.is_some() && !is_ingress {
             let limit = self.kernel.config().lease / 2;
