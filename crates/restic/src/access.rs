@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use kelson_model::id::Index;
 use kelson_model::object::Namespace;
+use kelson_model::text::trim_input;
 use kelson_model::time::WallTime;
 use serde::{Deserialize, Serialize};
 
@@ -189,7 +190,7 @@ impl Access {
             all.extend(token.map(|it| ("AWS_SESSION_TOKEN", "session token", it)));
         }
         let checked = all.into_iter().map(|(variable, name, value)| {
-            let value = trimmed(value);
+            let value = trim_input(value);
             match value.is_empty() || value.contains('\0') {
                 true => Err(Error::new(
                     ErrorKind::Failed,
@@ -200,9 +201,4 @@ impl Access {
         });
         checked.collect()
     }
-}
-
-/// A secret without what an editor adds around it.
-pub(crate) fn trimmed(secret: &str) -> &str {
-    secret.trim_start_matches('\u{feff}').trim()
 }

@@ -8,13 +8,14 @@ use std::collections::BTreeSet;
 use std::time::{Duration, SystemTime};
 
 use base64::prelude::{BASE64_STANDARD, Engine as _};
+use kelson_model::text::trim_input;
 use kelson_trust::{AwsSigner, ExternalTls, Proxies, outbound_client, read_up_to, root_cause};
 use md5::{Digest as _, Md5};
 use reqwest::{Client, RequestBuilder, Url};
 use tokio::process::Command;
 use tokio::time::sleep;
 
-use crate::access::{Access, trimmed};
+use crate::access::Access;
 use crate::error::{Error, ErrorKind};
 use crate::store::CONNECT_TIMEOUT;
 
@@ -308,9 +309,9 @@ impl Bucket {
     async fn send_once(&self, request: RequestBuilder) -> Result<Vec<u8>, Failure> {
         let mut request = request.build().map_err(|it| unanswered(root_cause(it)))?;
         let signer = AwsSigner {
-            access_key: trimmed(&self.access.access_key),
-            secret_key: trimmed(&self.access.secret_key),
-            session_token: self.access.session_token.as_deref().map(trimmed),
+            access_key: trim_input(&self.access.access_key),
+            secret_key: trim_input(&self.access.secret_key),
+            session_token: self.access.session_token.as_deref().map(trim_input),
             region: &self.region,
             service: "s3",
         };

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
+use kelson_model::text::trim_input;
 use md5::{Digest as _, Md5};
 use ring::digest::{SHA1_FOR_LEGACY_USE_ONLY, digest};
 use sha_crypt::{PasswordVerifier, ShaCrypt};
@@ -46,11 +47,7 @@ impl Htpasswd {
     /// A line has no supported hash.
     pub fn parse(file: &[u8]) -> Result<Self, HtpasswdError> {
         let (text, mut users) = (String::from_utf8_lossy(file), BTreeMap::new());
-        let lines = text
-            .trim_start_matches('\u{feff}')
-            .lines()
-            .map(str::trim)
-            .zip(1..);
+        let lines = text.lines().map(trim_input).zip(1..);
         for (line, number) in lines.filter(|it| !it.0.is_empty() && !it.0.starts_with('#')) {
             let mut fields = line.split(':');
             let entry = fields.next().zip(fields.next().and_then(Hash::parse));

@@ -4,6 +4,7 @@ use kelson_images::ClusterRegistry;
 use kelson_log_shipping::validate_sink;
 use kelson_model::config::{ConfigKind, ConfigValues, is_config_name};
 use kelson_model::object::Namespace;
+use kelson_model::text::trim_input;
 use kelson_model::time::WallTime;
 use kelson_trust::{ExternalTls, Fetcher, Secret, github_app_jwt};
 
@@ -107,11 +108,7 @@ pub(crate) fn set_field(
             known.join(", ")
         ));
     }
-    let mut value = value
-        .trim_start_matches('\u{feff}')
-        .trim()
-        .replace("\r\n", "\n")
-        .replace('\r', "\n");
+    let mut value = trim_input(value).replace("\r\n", "\n").replace('\r', "\n");
     if field == "sources" {
         value = value.replace(',', "\n");
     }

@@ -4,6 +4,7 @@ use std::io::Read as _;
 use std::net::{IpAddr, SocketAddr, SocketAddrV6};
 use std::path::Path;
 
+use kelson_model::text::trim_input;
 use resolv_conf::{Config, ScopedIp};
 
 /// As many as glibc and musl use.
@@ -22,7 +23,7 @@ pub(crate) fn name_servers(path: &Path, own: SocketAddr) -> std::io::Result<Vec<
         false => *server == own,
     };
     let content = String::from_utf8_lossy(&content);
-    let content = content.trim_start_matches('\u{feff}').replace('\r', "\n");
+    let content = trim_input(&content).replace('\r', "\n");
     let (config, _invalid_lines) =
         Config::parse_with_errors(with_numeric_zones(&content).as_bytes());
     let servers = config

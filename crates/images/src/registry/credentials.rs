@@ -8,6 +8,7 @@ use std::collections::BTreeMap;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD_NO_PAD;
+use kelson_model::text::trim_input;
 use serde::Deserialize;
 
 use super::settings::canonical;
@@ -78,7 +79,7 @@ fn unusable(why: &str) -> Error {
 /// The login for a repository on `host`.
 pub(super) fn login(secret: &[u8], host: &str, repository: &str) -> Result<Login, Error> {
     let text = std::str::from_utf8(secret).map_err(|_| unusable("is not UTF-8"))?;
-    let text = text.trim_start_matches('\u{feff}').trim();
+    let text = trim_input(text);
     let candidates = entries(text)?.into_iter().rev();
     let ranked = candidates.filter_map(|(key, login)| Some((rank(&key, host, repository)?, login)));
     match ranked.max_by_key(|(rank, login)| (login.is_some(), *rank)) {

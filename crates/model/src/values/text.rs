@@ -1,6 +1,11 @@
 //! Truncates untrusted text and removes control characters, so that it is safe to store and
 //! display.
 
+/// Removes what an editor adds around a typed value: a byte order mark and whitespace.
+pub fn trim_input(text: &str) -> &str {
+    text.trim_start_matches('\u{feff}').trim()
+}
+
 /// Maximum length of a reason, message, note or log line from any origin.
 pub const MESSAGE_BYTES: usize = 1_000;
 

@@ -7,6 +7,7 @@ use std::io::ErrorKind;
 use std::path::Path;
 
 use age::{pq, scrypt};
+use kelson_model::text::trim_input;
 
 use super::encryption::{AgeKey, decrypt_armored, encrypt_armored};
 use super::keyring::Keyring;
@@ -130,7 +131,7 @@ impl BackupRecipients {
     /// # Errors
     /// It is not one long enough line.
     pub fn for_repository(password: &str) -> Result<Self, TrustError> {
-        let password = password.trim_start_matches('\u{feff}').trim();
+        let password = trim_input(password);
         if password.len() < MIN_PASSPHRASE
             || !password.is_ascii()
             || password.contains(['\n', '\r'])
@@ -231,9 +232,7 @@ fn read_text(path: &Path) -> Result<Secret, TrustError> {
             Err(not_text())
         }
         Ok(text) if text.expose().contains('\0') => Err(not_text()),
-        text => Ok(Secret::new(
-            text?.expose().trim_start_matches('\u{feff}').trim(),
-        )),
+        text => Ok(Secret::new(trim_input(text?.expose()))),
     }
 }
 
