@@ -1,8 +1,8 @@
 //! The documents agree with the sources: paths and links, the generated references and the
 //! commands of the README.
 //!
-//! `KELSON_BLESS=1 cargo test -p kelson --test documents` writes the references anew; read
-//! the difference before you commit it. What the documents tell people to type is run by
+//! `KELSON_BLESS=1 cargo test -p kelson --test documents` writes the references again; read the
+//! difference before you commit it. What the documents tell people to type is run by
 //! `tests/black_box/documents.rs`.
 #![expect(clippy::unwrap_used, reason = "tests")]
 
@@ -194,7 +194,7 @@ fn the_readme_names_both_commands() {
     }
 }
 
-/// The kinds in the box.
+/// The built-in kinds.
 fn kinds() -> Kinds {
     // Tests of the schedulers keep these files equal to what their components say.
     let descriptions = ["service", "batch", "daemon", "stateful"].map(|name| {
@@ -218,7 +218,7 @@ fn walk(schema: &Value, path: &str, visit: &mut impl FnMut(&str, &Value)) {
 }
 
 #[test]
-fn every_field_in_the_box_has_a_sentence_and_unknown_ones_are_refused_at_every_level() {
+fn every_built_in_field_has_a_sentence_and_unknown_ones_are_refused_at_every_level() {
     let kinds = kinds();
     for kind in ["Service", "Job", "CronJob", "Daemon", "Stateful"] {
         walk(kinds.schema(kind).unwrap(), kind, &mut |path, part| {
@@ -281,7 +281,7 @@ fn the_manifest_reference_is_what_the_schemas_say() {
 }
 
 #[test]
-fn the_reference_of_functions_is_what_the_treaty_says() {
+fn the_reference_of_functions_is_what_the_scheduler_api_says() {
     let mut page = "# Scheduler API functions\n\nGenerated from `wit/`. \
                     See [Scheduler API](scheduler-api.md) for an overview.\n"
         .to_owned();
@@ -317,15 +317,15 @@ fn the_reference_of_functions_is_what_the_treaty_says() {
 }
 
 #[test]
-fn the_sdk_has_true_copies_of_treaty_and_licence_and_no_link() {
+fn the_sdk_has_true_copies_of_the_api_and_licence_and_no_link() {
     let sdk = root().join("sdk/rust");
-    let treaty = files(&root().join("wit"), "");
-    for source in treaty.iter().chain([&root().join("LICENSE")]) {
+    let api = files(&root().join("wit"), "");
+    for source in api.iter().chain([&root().join("LICENSE")]) {
         let name = source.strip_prefix(root()).unwrap().display();
         is_made_of_its_source(&format!("sdk/rust/{name}"), &read(source));
     }
     let copies = files(&sdk.join("wit"), "");
-    assert_eq!(copies.len(), treaty.len(), "too many: {copies:?}");
+    assert_eq!(copies.len(), api.len(), "too many: {copies:?}");
     for file in files(&sdk, "") {
         let real = file.canonicalize().unwrap();
         assert!(real.starts_with(sdk.canonicalize().unwrap()), "{file:?}");
@@ -334,7 +334,7 @@ fn the_sdk_has_true_copies_of_treaty_and_licence_and_no_link() {
 
 /// Projects in Rust are built on a copy of the SDK's folder; this holds its crate to that folder.
 #[test]
-fn the_crate_of_the_sdk_has_the_treaty_its_readme_and_its_licence() {
+fn the_crate_of_the_sdk_has_the_scheduler_api_its_readme_and_its_licence() {
     let listed = std::process::Command::new(env!("CARGO"))
         .args(["package", "--package", "kelson-sdk", "--list"])
         .args(["--allow-dirty", "--frozen"])

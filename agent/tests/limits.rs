@@ -227,7 +227,7 @@ async fn a_program_that_was_replaced_and_a_task_that_was_started_otherwise_are_r
     std::fs::write(path, spec.to_string()).unwrap();
     let mut elsewhere = config(directory.path(), &kernel);
     elsewhere.address = "127.0.0.2".to_owned();
-    // Only an agent that is started anew looks at once.
+    // Only an agent that is started again looks at once.
     let (laid, other) = (
         directory.path().join("tasks/tsk_2/work/bin/run"),
         directory.path().join("other"),

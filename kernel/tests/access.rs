@@ -326,7 +326,7 @@ async fn a_member_that_joins_gets_the_key_of_the_ca_and_an_agent_does_not() {
 }
 
 #[tokio::test]
-async fn a_machine_is_certified_anew_as_what_it_is_and_a_person_is_not() {
+async fn a_machine_is_certified_again_as_what_it_is_and_a_person_is_not() {
     let folder = tempfile::tempdir().unwrap();
     let stage = Stage::start(folder.path()).await;
     let key = PrivateKey::generate().unwrap();

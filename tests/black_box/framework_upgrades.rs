@@ -72,7 +72,7 @@ fn running(fails: &str) -> (Cluster, Vec<u32>) {
 }
 
 #[test]
-fn an_upgrade_is_foretold_held_and_taken_back_and_the_tasks_run_on() {
+fn an_upgrade_is_predicted_held_and_taken_back_and_the_tasks_run_on() {
     let (cluster, pids) = running("nothing");
     write(&cluster, 2, "upgrade", "");
     let plan = cluster.dev.ok(&["plan"]).unwrap();

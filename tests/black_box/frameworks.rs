@@ -37,7 +37,7 @@ fn seat(cluster: &Cluster, name: &str, what: &str, is_it: impl Fn(&Value) -> boo
 }
 
 #[test]
-fn a_framework_from_the_repository_runs_its_kind_beside_the_one_in_the_box() {
+fn a_framework_from_the_repository_runs_its_kind_beside_the_built_in_one() {
     let (cluster, _) = Cluster::with(&[("web", service("web"))]);
     cluster
         .repo
@@ -384,7 +384,7 @@ fn a_component_is_compiled_within_limits() {
     assert!(folder.path().join("c").exists());
 }
 
-/// While a seat fails in every turn, nothing else has its void turns counted anew.
+/// While a seat fails in every turn, nothing else has its void turns counted again.
 fn reset_ends_the_pause(cluster: &Cluster) {
     let fell = cluster.dev.wait_for("fewer failures", DEADLINE, |cli| {
         let failures = || {

@@ -70,7 +70,7 @@ impl Desk {
         printed
     }
 
-    /// Goes into a project. One in Rust finds built what the schedulers in the box stand on.
+    /// Goes into a project. One in Rust finds built what the built-in schedulers stand on.
     fn enter(&mut self, name: &str) {
         self.folder = self.home.path().join(name);
         if self.folder.join("Cargo.toml").is_file() {
@@ -96,9 +96,10 @@ impl Desk {
         self.enter("copy");
     }
 
-    /// Plays the suite of the treaty, with one command: a large component takes long to load.
+    /// Plays the suite of the scheduler API, with one command: a large component takes long to
+    /// load.
     fn play_the_suite(&self, component: &str) {
-        let scenarios = crate::treaty::scenarios();
+        let scenarios = crate::scheduler_api::scenarios();
         let words = ["framework", "test", "-o", "json", "--component", component];
         let mut command = self.command("kelson", &words);
         command.args(scenarios.iter().map(|(file, _)| file));
@@ -366,7 +367,7 @@ fn the_example_in_c_is_certified() {
 }
 
 #[test]
-fn the_probe_in_rust_calls_all_of_the_treaty() {
+fn the_probe_in_rust_calls_all_of_the_scheduler_api() {
     let desk = Desk::of("rust").unwrap();
     let component = crate::frameworks::component("kelson-test-probe");
     std::fs::write(desk.folder.join("probe.wasm"), component).unwrap();
@@ -374,7 +375,7 @@ fn the_probe_in_rust_calls_all_of_the_treaty() {
 }
 
 #[test]
-fn the_probe_in_python_calls_all_of_the_treaty() {
+fn the_probe_in_python_calls_all_of_the_scheduler_api() {
     probe(
         "python",
         "pytest && mypy && mypy --strict .kelson/sdk/kelson",
@@ -382,7 +383,7 @@ fn the_probe_in_python_calls_all_of_the_treaty() {
 }
 
 #[test]
-fn the_probe_in_javascript_calls_all_of_the_treaty() {
+fn the_probe_in_javascript_calls_all_of_the_scheduler_api() {
     probe(
         "js",
         "types=$(dirname $(command -v tsc))/../@types
@@ -391,7 +392,7 @@ fn the_probe_in_javascript_calls_all_of_the_treaty() {
 }
 
 #[test]
-fn the_probe_in_go_calls_all_of_the_treaty() {
+fn the_probe_in_go_calls_all_of_the_scheduler_api() {
     probe(
         "go",
         "go test ./... && go vet ./... && cd .kelson/sdk && go vet ./...",
@@ -399,7 +400,7 @@ fn the_probe_in_go_calls_all_of_the_treaty() {
 }
 
 #[test]
-fn the_probe_in_c_calls_all_of_the_treaty() {
+fn the_probe_in_c_calls_all_of_the_scheduler_api() {
     // Its build has `-Werror`, for the SDK too.
     probe("c", "sh native/test.sh");
 }

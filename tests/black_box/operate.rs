@@ -241,7 +241,7 @@ fn every_command_about_machines_that_come_and_go_works() {
 }
 
 #[test]
-fn every_command_about_beginning_anew_works() {
+fn every_command_about_beginning_again_works() {
     let mut operator = Operator::new();
     operator.read(SET_UP);
     operator.read(BACKUP);

@@ -8,7 +8,7 @@ use serde_json::Value;
 use crate::cluster::{Cluster, DEADLINE, text};
 
 #[test]
-fn a_revocable_task_gives_way_to_a_service_that_finds_no_room_and_comes_back() {
+fn a_revocable_task_is_preempted_by_a_service_that_finds_no_room_and_comes_back() {
     let repo = TestRepo::init().unwrap();
     let dev = Dev::builder()
         .repo(repo.path())

@@ -1,4 +1,4 @@
-//! Agents that pretend: a cluster places tasks on them as on any, and goes on without them.
+//! Simulated agents: a cluster places tasks on them as on any, and goes on without them.
 
 use std::collections::BTreeSet;
 use std::fs::File;
@@ -88,7 +88,7 @@ fn agents(cli: &Cli, state: &str) -> usize {
 }
 
 #[test]
-fn a_cluster_of_its_own_places_the_tasks_of_a_repository_on_fifty_agents_that_pretend() {
+fn a_cluster_of_its_own_places_the_tasks_of_a_repository_on_fifty_simulated_agents() {
     let repo = TestRepo::init().unwrap();
     let web = service("web").instances(200).yaml();
     let commit = repo.commit_file(&file("web"), web, "two hundred").unwrap();
@@ -131,7 +131,7 @@ fn a_cluster_of_its_own_places_the_tasks_of_a_repository_on_fifty_agents_that_pr
 }
 
 #[test]
-fn agents_that_pretend_join_a_running_dev_are_gone_when_they_leave_and_may_die() {
+fn simulated_agents_join_a_running_dev_are_gone_when_they_leave_and_may_die() {
     let repo = TestRepo::init().unwrap();
     // Its own agent has room for no task.
     let dev = Dev::builder()

@@ -154,7 +154,7 @@ fn a_repository_elsewhere_is_followed_within_its_rights_and_nothing_that_befalls
     assert!(listed.contains("Behind"), "{listed}");
     two.push("rewritten");
     two.held("ForcePush");
-    // A kernel that begins anew without the repository, and without its mirror, enforces.
+    // A kernel that begins again without the repository, and without its mirror, enforces.
     std::fs::remove_dir_all(two.remote.path().join(".git")).unwrap();
     two.cluster.dev.stop(Signal::KILL, DEADLINE).unwrap();
     std::fs::remove_dir_all(two.cluster.dev.data_dir().join("kernel/sources")).unwrap();

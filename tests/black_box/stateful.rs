@@ -179,7 +179,7 @@ impl Example {
         last.into_inner()
     }
 
-    /// Gives up the machine of the first member and its data; it begins anew on the third.
+    /// Gives up the machine of the first member and its data; it begins again on the third.
     fn replace_first(&self) {
         let (agent, _) = self.machine_of(0);
         self.cli.ok(&["agents", "gone", &agent, "--yes"]).unwrap();

@@ -91,7 +91,7 @@ fn stop() -> Input {
 }
 
 #[test]
-fn a_task_that_gives_way_has_a_minute_at_the_most() {
+fn a_task_that_is_preempted_has_a_minute_at_the_most() {
     for (reason, grace) in [("preempted", 60_000), ("drained", 3_600_000)] {
         let mut task = running(TaskSettings {
             stop_grace: Millis(3_600_000),

@@ -17,7 +17,10 @@ pub struct RefusalDetails {
 
 /// The kind of a rejected operation.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-#[expect(missing_docs, reason = "each is named as the function of the treaty")]
+#[expect(
+    missing_docs,
+    reason = "each is named as the function of the scheduler API"
+)]
 pub enum RefusedOp {
     /// Several operations, which the reason counts.
     #[default]

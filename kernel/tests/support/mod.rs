@@ -84,7 +84,7 @@ async fn started(data_dir: &Path, lease: Duration) -> Result<Kernel, KernelError
     Kernel::start(config(data_dir, lease), Arc::new(NoHost)).await
 }
 
-/// That of a kernel which is alone, and has no framework in the box.
+/// That of a kernel which is alone, and has no built-in framework.
 pub(crate) fn config(data_dir: &Path, lease: Duration) -> KernelConfig {
     KernelConfig {
         data_dir: data_dir.to_owned(),

@@ -1,5 +1,5 @@
-//! The frameworks in the box as people meet them: manifests go through their schemas and checks,
-//! and each story is told three ways.
+//! The built-in frameworks as people meet them: manifests go through their schemas and checks, and
+//! each story is told three ways.
 
 #![expect(clippy::unwrap_used, clippy::panic, reason = "tests")]
 
@@ -314,7 +314,7 @@ fn the_descriptions_are_the_golden_ones() {
 
 /// `cargo xtask test` runs this one first: all others find compiled what it loads.
 #[test]
-fn the_box_says_of_each_component_what_that_says_itself() {
+fn the_bundle_has_the_description_of_each_component() {
     let components = Components::new().unwrap();
     for bundled in kelson_plugins_bundle::ALL {
         let said: Description = serde_json::from_str(bundled.description).unwrap();

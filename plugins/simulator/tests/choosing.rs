@@ -1,4 +1,4 @@
-//! A scheduler that chooses among agents, through the whole treaty.
+//! A scheduler that chooses among agents, through the whole scheduler API.
 
 #![expect(clippy::unwrap_used, reason = "tests")]
 

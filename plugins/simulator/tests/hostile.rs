@@ -168,7 +168,7 @@ fn a_preview_says_that_the_framework_of_an_object_is_not_there_yet() {
 }
 
 #[test]
-fn launching_from_an_offer_that_nobody_has_made_voids_the_turn() {
+fn launching_from_an_offer_that_nobody_has_made_aborts_the_turn() {
     let cluster = beside("illegal-launch", "Greedy");
     let seat = &cluster.state.seats[&seat("illegal-launch")];
     assert_eq!(

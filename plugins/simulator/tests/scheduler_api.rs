@@ -1,4 +1,5 @@
-//! The treaty alone is enough: a scheduler without the SDK, and numbers that it does not list.
+//! The scheduler API alone is enough: a scheduler without the SDK, and numbers that it does not
+//! list.
 
 #![expect(clippy::unwrap_used, clippy::indexing_slicing, reason = "tests")]
 
@@ -81,7 +82,7 @@ fn a_crew_starts_whole_again_after_a_failure_and_never_once_it_is_done() {
 }
 
 #[test]
-fn numbers_and_flags_that_the_treaty_does_not_list_change_nothing_with_the_sdk_or_without() {
+fn numbers_and_flags_that_the_scheduler_api_does_not_list_change_nothing_with_the_sdk_or_without() {
     let [known, unknown] = [false, true].map(|unknown| {
         let mut cluster = cluster(&Components::showing(unknown).unwrap());
         let mut seen = Vec::new();

@@ -133,7 +133,7 @@ fn a_refused_launch_is_tried_again_and_started_once() {
 }
 
 #[test]
-fn a_preview_changes_nothing_and_foretells_what_then_happens() {
+fn a_preview_changes_nothing_and_predicts_what_then_happens() {
     let components = Components::new().unwrap();
     let mut cluster = cluster(&components);
     cluster.attach("b", 8).unwrap();

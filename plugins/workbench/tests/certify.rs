@@ -153,9 +153,10 @@ fn production_is_refused_for_each_of_its_faults() {
     );
 }
 
-/// It was built from `tests/languages/c` when the treaty 0.1 was frozen, and is never built again.
+/// It was built from `tests/languages/c` when the scheduler API 0.1 was frozen, and is never built
+/// again.
 #[test]
-fn a_component_of_the_frozen_treaty_calls_all_of_it_and_does_as_it_did() {
+fn a_component_of_the_frozen_scheduler_api_calls_all_of_it_and_does_as_it_did() {
     let frozen = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/frozen");
     let component = std::fs::read(frozen.join("probe.wasm")).unwrap();
     let scenario = Scenario::read(&frozen.join("everything.yaml")).unwrap();

@@ -498,7 +498,7 @@ fn what_an_agent_found_is_passed_on_with_its_place_and_is_the_kernel_s_to_heal()
 }
 
 #[test]
-fn what_git_asks_is_accepted_anew_where_the_kernel_does_not_know_it() {
+fn what_git_asks_is_accepted_again_where_the_kernel_does_not_know_it() {
     let mut world = World::new();
     let loaded = world.loaded.clone().unwrap();
     let context = PlanContext {

@@ -1,7 +1,7 @@
 //! Manifests and the faults that people see of them, side by side in `golden/`: `NAME.yaml`,
 //! `NAME.faults`, and `NAME.fixed` where something can be put right beyond doubt.
 //!
-//! `KELSON_BLESS=1 cargo test -p kelson-reconciler-core --test core golden` writes them anew; read
+//! `KELSON_BLESS=1 cargo test -p kelson-reconciler-core --test core golden` writes them again; read
 //! the difference before you commit it.
 #![expect(clippy::unwrap_used, clippy::panic, reason = "tests")]
 

@@ -452,7 +452,7 @@ fn a_number_has_one_form_and_one_beyond_64_bits_is_refused() {
 }
 
 #[test]
-fn the_service_in_the_box_takes_the_manifest_of_the_contract() {
+fn the_built_in_service_takes_the_manifest_of_the_contract() {
     let path = concat!(
         env!("CARGO_MANIFEST_DIR"),
         "/../../plugins/service/golden/description.json"

@@ -181,7 +181,7 @@ fn a_changed_file_is_told_as_the_lines_that_changed() {
 }
 
 #[test]
-fn an_object_that_only_moved_is_recorded_anew_and_is_no_change() {
+fn an_object_that_only_moved_is_recorded_again_and_is_no_change() {
     let mut observed = accepted_all(&services(&["web"]));
     let text = format!("# a comment\n{}", service("web"));
     let loaded = load_commit(&[("web.yaml", text.as_bytes())]);
@@ -543,7 +543,7 @@ fn a_change_by_hand_is_undone_or_reported_as_the_object_says() {
 }
 
 #[test]
-fn another_spelling_by_hand_is_no_change_and_git_s_spelling_is_recorded_anew() {
+fn another_spelling_by_hand_is_no_change_and_git_s_spelling_is_recorded_again() {
     let loaded = services(&["web"]);
     let mut observed = accepted_all(&loaded);
     let live = observed.get_mut(&key("web")).unwrap();

@@ -1,7 +1,7 @@
 //! Plans as reviewers see them, in `comments/`, and the templates of notifications.
 //!
 //! `KELSON_BLESS=1 cargo test -p kelson-reconciler-core --test core review` writes the comments
-//! anew; read the difference before you commit it.
+//! again; read the difference before you commit it.
 #![expect(clippy::unwrap_used, clippy::indexing_slicing, reason = "tests")]
 
 use std::path::Path;

@@ -1,5 +1,5 @@
-//! What is written from the schemas: the one for editors, and the reference; what the kind in the
-//! box says by its own; and what those beside the treaty tell authors of others.
+//! What is written from the schemas: the one for editors, and the reference; what the built-in kind
+//! says by its own; and what those beside the scheduler API tell authors of others.
 #![expect(clippy::unwrap_used, clippy::indexing_slicing, reason = "tests")]
 
 use crate::support::{first_of, kinds, load_with};
@@ -301,7 +301,7 @@ fn a_schema_that_refers_to_itself_ends() {
     }
 }
 
-/// The kinds in the box, by what the scheduler's own test keeps equal to its component.
+/// The built-in kinds, by what the scheduler's own test keeps equal to its component.
 fn in_the_box() -> Kinds {
     let path = concat!(
         env!("CARGO_MANIFEST_DIR"),
@@ -422,7 +422,7 @@ fn words_of_other_programs_for_where_tasks_go_are_answered_with_those_of_here() 
     }
 }
 
-/// A schema that stands beside the treaty.
+/// A schema that stands beside the scheduler API.
 fn published(name: &str) -> Value {
     let folder = concat!(env!("CARGO_MANIFEST_DIR"), "/../../wit/schemas");
     let text = std::fs::read_to_string(format!("{folder}/{name}.json"));

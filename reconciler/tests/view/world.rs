@@ -94,7 +94,7 @@ impl World {
         world
     }
 
-    /// Declares the source anew: with all rights, but for what is said here.
+    /// Declares the source again: with all rights, but for what is said here.
     pub(crate) fn declare(&mut self, mut spec: Value) {
         spec["git"] = json!({"url": "file:///shop"});
         spec["may"]["kinds"] = json!(["*", "Namespace", "Policy", "Framework"]);

@@ -2,7 +2,7 @@
 //! `cargo run -p kelson-sdk-bindings`.
 //!
 //! What it writes is checked in, so that an author needs no generator; its test says when that is
-//! not what the treaty gives any more.
+//! not what the scheduler API gives any more.
 
 mod go;
 mod java;
@@ -55,7 +55,7 @@ fn generated() -> Result<BTreeMap<PathBuf, Vec<u8>>> {
         ("../wit", "rust/generated", Box::new(rust.build())),
         ("../wit", "c/generated", c.build()),
         ("../wit", "go/internal/generated", go.build()),
-        // A component of the tests, which imports what the treaty does not give.
+        // A component of the tests, which imports what the scheduler API does not give.
         (
             "../tests/components/cheat/wit",
             "../tests/components/cheat/generated",
@@ -90,7 +90,7 @@ fn generated() -> Result<BTreeMap<PathBuf, Vec<u8>>> {
 #[cfg(test)]
 mod tests {
     #[test]
-    fn what_is_checked_in_is_what_the_treaty_gives() -> anyhow::Result<()> {
+    fn what_is_checked_in_is_what_the_scheduler_api_gives() -> anyhow::Result<()> {
         if std::env::var_os("KELSON_BLESS").is_some() {
             super::main()?;
         }

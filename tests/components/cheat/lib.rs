@@ -1,6 +1,6 @@
 //! Reads a clock and randomness: it must not even load, since the sandbox gives neither.
 //!
-//! It imports both beside the treaty, as a foreign toolchain would.
+//! It imports both beside the scheduler API, as a foreign toolchain would.
 
 mod stolen {
     #![allow(warnings, unsafe_code, clippy::restriction, reason = "generated")]

@@ -1,4 +1,4 @@
-//! The generated side of the treaty: all that is used of the SDK.
+//! The generated side of the scheduler API: all that is used of the SDK.
 
 pub(crate) use kelson_sdk::__generated::{exports, kelson};
 

@@ -1,4 +1,4 @@
-//! The scheduler: each turn decides anew from the rows and from which generations are done.
+//! The scheduler: each turn decides again from the rows and from which generations are done.
 
 use std::{cell::Cell, collections::BTreeMap};
 

@@ -6,7 +6,7 @@ use crate::bindings::kelson::scheduler::{clock, limits, log, outcome, state, tab
 
 const OWN_GROUP: u32 = 9999;
 
-/// Columns by their names in the treaty.
+/// Columns by their names in the scheduler API.
 macro_rules! record {
     ($columns:expr, $($field:ident),+) => {{
         let columns = $columns;

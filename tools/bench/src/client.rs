@@ -87,7 +87,7 @@ impl Client {
     }
 
     /// Has a further revision accepted, which asks for these objects beside those that there are,
-    /// once the frameworks in the box are in force. Gives when it was asked for, with everything
+    /// once the built-in frameworks are in force. Gives when it was asked for, with everything
     /// staged.
     ///
     /// # Errors

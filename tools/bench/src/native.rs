@@ -1,4 +1,4 @@
-//! The scheduler in the box without its sandbox: the same program, compiled for this machine. It is
+//! The built-in scheduler without its sandbox: the same program, compiled for this machine. It is
 //! shown the same rows in the same columns, on the stage that the SDK has for native tests.
 //!
 //! *Caveats:* it does what happens until all tasks of new Services run; where more is asked for,

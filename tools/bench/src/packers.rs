@@ -54,7 +54,7 @@ impl Packer {
         let mut machines = trace.machines(seed);
         let mut dice = Dice::of(seed);
         let typical = typical(&trace.tasks);
-        // How good each machine is for a task; a machine that has changed is looked at anew.
+        // How good each machine is for a task; a machine that has changed is looked at again.
         let mut known: BTreeMap<GpuTask, Vec<Option<Option<i64>>>> = BTreeMap::new();
         let mut held = 0;
         for task in tasks {

@@ -1,4 +1,4 @@
-//! Scheduler components for simulated clusters: the one in the box, and those of the tests, built
+//! Scheduler components for simulated clusters: the built-in one, and those of the tests, built
 //! from source.
 
 use std::path::PathBuf;
@@ -24,7 +24,8 @@ impl Components {
         Self::showing(false)
     }
 
-    /// The same, of one that may show schedulers numbers and flags which the treaty does not list.
+    /// The same, of one that may show schedulers numbers and flags which the scheduler API does not
+    /// list.
     ///
     /// # Errors
     /// The sandbox or its folder cannot be made.

@@ -59,7 +59,7 @@ pub fn faulty_kelson() -> Result<PathBuf> {
     Ok(path)
 }
 
-/// Builds it anew, beside the others.
+/// Builds it again, beside the others.
 ///
 /// # Errors
 /// When it cannot be built.
@@ -83,7 +83,8 @@ pub fn build_faulty_kelson() -> Result<()> {
         "--bin=example-http",
         "--features",
         "kelson/faults",
-        // It is built anew for the feature, and optimising it takes minutes that no test wins back.
+        // It is built again for the feature, and optimising it takes minutes that no test wins
+        // back.
         "--config",
         "profile.dev.package.kelson-state.opt-level=0",
         "--config",

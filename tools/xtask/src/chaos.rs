@@ -86,7 +86,7 @@ fn print_report(report: &Report) {
     }
     let judged = report.calls.judged;
     println!(
-        "{} calls of {} registers answered and {} open, in one order; watches without gap or repeat, {} began anew; \
+        "{} calls of {} registers answered and {} open, in one order; watches without gap or repeat, {} restarted; \
          {} tasks started, none twice; everybody answered {:.1} s after the last fault",
         judged.answered,
         judged.registers,

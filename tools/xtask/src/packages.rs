@@ -173,7 +173,7 @@ fn ensure_those(root: &Path, is_wanted: fn(&str) -> bool) -> Result<()> {
     std::fs::create_dir_all(&folder)
         .with_context(|| format!("cannot create {}", folder.display()))?;
     let mut missing = Vec::new();
-    // The mark tells what a folder holds: with other versions it is made anew.
+    // The mark tells what a folder holds: with other versions it is made again.
     let mut ensure = |name: &'static str, held: &[String], fill: &dyn Fn(&Path) -> Result<()>| {
         let (own, reason_file) = (folder.join(name), folder.join(format!("{name}.reason")));
         let (mark, held) = (own.join("unpacked"), held.join("\n"));

@@ -76,7 +76,7 @@ pub(crate) fn run(root: &Path, args: &[&str]) -> Result<()> {
     // Compiles the built-in schedulers, which the first tests would otherwise all do at once. If it
     // fails, it fails again among the others.
     let first = ["test", "--quiet", "--workspace", "--test", "clusters"];
-    let _is_compiled = shell::run(root, shell::cargo().args(first).arg("the_box_says_of_each"));
+    let _is_compiled = shell::run(root, shell::cargo().args(first).arg("the_bundle_has_the"));
 
     let skips = root.join("target/skipped-tests");
     std::fs::write(&skips, "").with_context(|| format!("cannot write {}", skips.display()))?;

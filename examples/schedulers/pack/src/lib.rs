@@ -2,8 +2,8 @@
 //! others could use.
 //!
 //! It shows how a framework chooses among agents: it asks for more offers than it needs and takes
-//! the cheapest. A task runs once; only one that went with its agent is started anew. Everything is
-//! derived from the rows of the seat, so a restored instance answers as a warm one.
+//! the cheapest. A task runs once; only one that went with its agent is started again. Everything
+//! is derived from the rows of the seat, so a restored instance answers as a warm one.
 //!
 //! Read next: `pack.rs` (from rows to launches), `prices.rs` (what a place costs).
 

@@ -113,7 +113,7 @@ pub(crate) struct Prices {
 }
 
 impl Prices {
-    /// Follows the bill. They are a function of it alone; what is costly is done anew only where
+    /// Follows the bill. They are a function of it alone; what is costly is done again only where
     /// the counts have changed by much.
     pub(crate) fn follow(&mut self, bill: &Bill) {
         let rough = |times: u64| times.isqrt().pow(2);

@@ -88,7 +88,7 @@ fn a_share_goes_where_it_leaves_least_that_others_could_use() {
 }
 
 #[test]
-fn a_training_runs_once_and_anew_only_where_its_agent_was_lost() {
+fn a_training_runs_once_and_again_only_where_its_agent_was_lost() {
     let mut stage = stage(&["1"]);
     let mut runner = Runner::<Pack>::default();
     turn(&mut runner, &mut stage, 1);

@@ -82,7 +82,7 @@ pub(crate) fn notes(outcome: &TurnOutcome) -> Vec<String> {
         .collect()
 }
 
-/// What a turn that breaks the treaty is told.
+/// What a turn that breaks the scheduler API is told.
 pub(crate) fn malformed(bench: &Bench, request: &TurnRequest) -> String {
     match bench.host.turn(request) {
         Err(TurnError::Malformed { message }) => message,

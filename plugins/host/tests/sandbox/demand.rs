@@ -61,7 +61,7 @@ fn tasks_start_together_of_rows_of_the_next_demand_alone() {
 }
 
 #[test]
-fn nobody_gives_way_to_rows_of_the_next_demand_alone_that_say_so() {
+fn no_task_is_preempted_for_rows_of_the_next_demand_alone_that_say_so() {
     let bench = Bench::new();
     let twice = "turn demand-sparing 3\nturn demand 3 1 1 0 1 0\nturn change-demand 3 1 2";
     let outcome = bench.host.turn(&request(twice)).unwrap();

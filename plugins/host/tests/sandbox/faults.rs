@@ -17,7 +17,7 @@ fn fault_beside_a_neighbour(bench: &Bench, script: &str) -> TurnError {
     let fault = bench.host.turn(&bad).unwrap_err();
     good.turn_no = 2;
     assert_eq!(notes(&bench.host.turn(&good).unwrap()), ["2"], "{script}");
-    // The bad one is made anew and can do better.
+    // The bad one is made again and can do better.
     bad.config = "turn turns".into();
     assert_eq!(notes(&bench.host.turn(&bad).unwrap()), ["1"], "{script}");
     bench.host.drop_instance(&good.seat);
@@ -233,7 +233,7 @@ fn a_component_that_is_let_go_of_takes_its_instances_along() {
 }
 
 #[test]
-fn what_a_turn_says_beyond_an_entry_is_not_noted_and_the_next_turn_begins_anew() {
+fn what_a_turn_says_beyond_an_entry_is_not_noted_and_the_next_turn_begins_again() {
     let bench = Bench::new();
     let turn = |script: &str| bench.host.turn(&request(script));
     // Nearly all that a turn may say, and less than half of it.

@@ -368,7 +368,7 @@ fn variables_go_to_the_launch_that_they_are_for() {
 }
 
 #[test]
-fn what_breaks_the_treaty_voids_the_turn() {
+fn what_breaks_the_scheduler_api_aborts_the_turn() {
     let bench = Bench::new();
     for (script, what) in [
         ("turn unequal", "kill: columns of unequal length"),

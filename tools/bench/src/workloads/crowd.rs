@@ -1,9 +1,9 @@
 //! `crowd`: 10,000 tasks on one agent: until all run, and until it is told of all of them again
-//! when it has started anew.
+//! when it has started again.
 //!
-//! One member as a process, over TLS, with its log on disk, and one simulated agent in this
-//! one. When the agent starts again it knows its tasks and nothing of what the kernel has said: it
-//! attaches, is given the whole list, and says of each task anew that it runs. The reference, in
+//! One member as a process, over TLS, with its log on disk, and one simulated agent in this one.
+//! When the agent starts again it knows its tasks and nothing of what the kernel has said: it
+//! attaches, is given the whole list, and says of each task again that it runs. The reference, in
 //! the same run: the same with an agent that has no tasks.
 
 use std::time::{Duration, Instant};

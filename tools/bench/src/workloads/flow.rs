@@ -1,8 +1,8 @@
 //! `flow`: what a task costs a kernel on its way from demand to running, by stage.
 //!
 //! All in this process and on one thread, without log, agents or network: rounds are planned, the
-//! scheduler in the box takes its turns, each entry is written, read and applied as a member does
-//! it and its state is shown; then agents say of each task that it starts, and that it runs. After
+//! built-in scheduler takes its turns, each entry is written, read and applied as a member does it
+//! and its state is shown; then agents say of each task that it starts, and that it runs. After
 //! each entry the reconciler processes the changes, as it does in every cluster. What a client
 //! costs that watches all tasks is measured beside that: somebody has to ask for it. What counts is
 //! the time of a processor, so a busy machine spoils little. Connections and syncs come on top:

@@ -1,7 +1,7 @@
 //! `wasm-tax`: what the sandbox adds to `basic`, end to end, and to the turns alone.
 //!
 //! A member with its log on disk and simulated agents, all in this process and over loopback
-//! without TLS. The scheduler in the box takes its turns as a component, or compiled for this
+//! without TLS. The built-in scheduler takes its turns as a component, or compiled for this
 //! machine, which is the reference. Each run has a new cluster; runs come in pairs, in which each
 //! of the two is the first in turn.
 

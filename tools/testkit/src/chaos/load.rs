@@ -63,7 +63,7 @@ struct Seen {
     written: BTreeMap<u64, u64>,
     /// Rows that were told.
     rows: BTreeSet<String>,
-    /// From which entry on nothing may be missing: a watch that came too late begins anew.
+    /// From which entry on nothing may be missing: a watch that came too late begins again.
     since: u64,
     restarts: u32,
 }
@@ -73,7 +73,7 @@ struct Seen {
 pub struct Calls {
     /// The registers, and the calls that were answered or left open.
     pub judged: Judged,
-    /// How often a watch had to begin anew.
+    /// How often a watch had to begin again.
     pub restarts: u32,
 }
 

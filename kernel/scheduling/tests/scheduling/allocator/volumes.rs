@@ -136,7 +136,7 @@ fn a_service_that_is_removed_leaves_its_volumes_to_the_next_one_of_its_name() {
 }
 
 #[test]
-fn a_volume_goes_by_name_alone_and_its_slot_begins_anew() {
+fn a_volume_goes_by_name_alone_and_its_slot_begins_again() {
     let mut world = World::new();
     let (one, other) = (world.agent(4, 1024), world.agent(4, 1024));
     let workload = world.serve(&service("db"), with_volume(spec("a", 1), 256));

@@ -97,7 +97,7 @@ pub(super) fn urgent_shop() -> Leader {
 }
 
 #[test]
-fn others_give_way_after_a_notice_and_the_room_is_for_whoever_asked() {
+fn others_are_preempted_after_a_notice_and_the_capacity_goes_to_the_demand() {
     let mut leader = urgent_shop();
     let agent = leader.world.agent(2, 4096);
     let world = &mut leader.world;
@@ -218,7 +218,7 @@ fn the_lowest_priority_goes_first_and_then_the_fewest_tasks() {
 }
 
 #[test]
-fn only_revocable_tasks_give_way_where_no_namespace_says_more() {
+fn only_revocable_tasks_are_preempted_where_no_namespace_says_more() {
     let mut world = World::new();
     let agent = world.agent(2, 4096);
     allow(&mut world, "shop", json!({"maxPriority": 100}));
@@ -269,7 +269,7 @@ fn a_service_loses_no_more_tasks_than_may_be_away() {
 }
 
 #[test]
-fn as_many_give_way_as_a_limit_lets_start_and_nobody_once_it_is_reached() {
+fn as_many_are_preempted_as_a_limit_lets_start_and_nobody_once_it_is_reached() {
     let mut world = World::new();
     let limit = |world: &mut World, cpus: &str| {
         let spec = json!({"maxPriority": 100, "limit": {"cpus": cpus}});
@@ -354,7 +354,7 @@ fn whoever_has_not_gone_stays_where_the_room_is_not_wanted_any_more() {
 }
 
 #[test]
-fn nobody_gives_way_while_room_is_on_its_way_or_to_what_fails_again_and_again() {
+fn no_task_is_preempted_while_capacity_is_pending_or_for_what_fails_again_and_again() {
     let mut world = urgent_shop().world;
     let agent = world.agent(2, 4096);
     let tasks = fill(&mut world, "data", ranked(2, 0), agent, 2);
@@ -408,7 +408,7 @@ fn want_together(world: &mut World, count: u32) {
 }
 
 #[test]
-fn nobody_gives_way_to_a_demand_that_spares_others_and_who_has_not_gone_stays() {
+fn no_task_is_preempted_for_a_demand_that_spares_others_and_who_has_not_gone_stays() {
     let mut world = urgent_shop().world;
     let agent = world.agent(1, 4096);
     fill(&mut world, "rest", ranked(1, -1), agent, 1);
@@ -432,7 +432,7 @@ fn nobody_gives_way_to_a_demand_that_spares_others_and_who_has_not_gone_stays() 
 }
 
 #[test]
-fn others_give_way_to_all_that_start_together_and_what_is_free_is_kept_until_it_is_enough() {
+fn others_are_preempted_for_a_whole_gang_and_what_is_free_is_kept_until_it_is_enough() {
     let mut leader = urgent_shop();
     let agents = [0; 2].map(|_| leader.world.agent(2, 4096));
     let world = &mut leader.world;
@@ -512,7 +512,7 @@ fn whoever_has_not_gone_stays_where_tasks_that_start_together_would_not_have_roo
 }
 
 #[test]
-fn room_is_held_back_for_nobody_to_whom_others_give_way() {
+fn no_capacity_is_reserved_for_a_demand_that_preempts() {
     for is_made in [false, true] {
         let mut leader = urgent_shop();
         let agent = leader.world.agent(2, 4096);
@@ -530,7 +530,7 @@ fn room_is_held_back_for_nobody_to_whom_others_give_way() {
 }
 
 #[test]
-fn who_gives_way_is_found_out_when_it_is_applied() {
+fn victims_are_chosen_when_it_is_applied() {
     let mut world = urgent_shop().world;
     let agent = world.agent(1, 4096);
     fill(&mut world, "data", ranked(1, 0), agent, 1);
@@ -552,7 +552,7 @@ fn who_gives_way_is_found_out_when_it_is_applied() {
 }
 
 #[test]
-fn nobody_gives_way_again_soon_to_whoever_has_left_the_room_that_was_made() {
+fn no_task_is_preempted_again_soon_for_a_demand_that_left_the_capacity_that_was_made() {
     let mut world = urgent_shop().world;
     let agent = world.agent(1, 4096);
     want(&mut world, "shop", 1, 100);
@@ -624,7 +624,7 @@ fn ten_thousand_hopeless_rows_of_one_seat_keep_no_other_waiting() {
 }
 
 #[test]
-fn whoever_was_to_give_way_stays_where_others_of_its_service_have_failed_meanwhile() {
+fn a_victim_stays_where_others_of_its_service_have_failed_meanwhile() {
     let mut world = urgent_shop().world;
     let agent = world.agent(3, 4096);
     let tasks = fill(&mut world, "data", sparing(3, 0, json!(1)), agent, 3);
@@ -657,7 +657,7 @@ fn what_has_volumes_spares_no_task_unless_it_says_how_many_or_is_revocable() {
 }
 
 #[test]
-fn whoever_was_to_give_way_stays_where_what_was_free_beside_it_is_taken_meanwhile() {
+fn a_victim_stays_where_what_was_free_beside_it_is_taken_meanwhile() {
     let mut world = urgent_shop().world;
     let agent = world.agent(3, 4096);
     let tasks = fill(&mut world, "data", ranked(2, 0), agent, 2);

@@ -42,7 +42,7 @@ fn want_where(world: &mut World, count: u32, constraint: Value) {
 }
 
 #[test]
-fn nobody_gives_way_to_a_task_that_has_to_be_with_them() {
+fn no_task_is_preempted_for_a_task_that_has_to_be_with_them() {
     let mut world = urgent_shop().world;
     full(&mut world, "a", "shop", -1);
     want_where(
@@ -75,7 +75,7 @@ fn room_that_was_made_takes_one_of_those_that_have_to_be_apart() {
 }
 
 #[test]
-fn whoever_was_to_give_way_stays_where_a_constraint_has_come_to_rule_the_agent_out() {
+fn a_victim_stays_where_a_constraint_has_come_to_rule_the_agent_out() {
     for (rule, value) in [("unique", json!(true)), ("groupBy", json!(1))] {
         let mut world = urgent_shop().world;
         let agent = full(&mut world, "a", "rest", -1);
@@ -116,7 +116,7 @@ fn the_first_of_those_that_stay_together_has_room_made_on_any_value() {
 }
 
 #[test]
-fn one_large_task_gives_way_to_as_many_small_ones_as_fit_in_its_place() {
+fn one_large_task_is_preempted_by_as_many_small_ones_as_fit_in_its_place() {
     let mut world = World::new();
     let agents = ["x", "y", "z"].map(|name| {
         crate::allocator::priorities::allow(&mut world, name, json!({}));
@@ -136,7 +136,7 @@ fn one_large_task_gives_way_to_as_many_small_ones_as_fit_in_its_place() {
 }
 
 #[test]
-fn nobody_gives_way_to_the_part_of_a_demand_that_fits_into_what_others_leave() {
+fn no_task_is_preempted_for_the_part_of_a_demand_that_fits_into_what_others_leave() {
     let mut world = urgent_shop().world;
     full(&mut world, "a", "large", -1);
     want(&mut world, "a", 1, 0);

@@ -13,7 +13,7 @@ use crate::support::frameworks::{flock, from_git, leaving, put_in_force, world_w
 use crate::support::world::{component, framework};
 
 #[test]
-fn a_framework_from_git_takes_no_place_of_one_in_the_box() {
+fn a_framework_from_git_takes_no_place_of_a_built_in_one() {
     let mut thief = from_git("service", "Flock");
     thief.key = framework();
     let mut world = world_with(&[&thief]);
@@ -42,7 +42,7 @@ fn a_framework_from_git_takes_no_place_of_one_in_the_box() {
     let memory = RoundMemory::default();
     let why = explain_object(&world.state, &memory, &framework(), world.now).unwrap();
     assert!(why.iter().any(|line| line.message == reason), "{why:?}");
-    // Its object goes, and the one in the box stays.
+    // Its object goes, and the built-in one stays.
     world.commit(Vec::new(), vec![framework()]);
     assert_eq!(world.state.frameworks[&framework()], before);
 }

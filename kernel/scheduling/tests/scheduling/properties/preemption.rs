@@ -219,7 +219,7 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(48))]
 
     #[test]
-    fn only_the_lower_give_way_within_their_budgets_and_it_comes_to_an_end(
+    fn only_the_lower_are_preempted_within_their_budgets_and_it_comes_to_an_end(
         wishes in wishes(), agents in prop::collection::vec(2..8_u64, 1..4)
     ) {
         let mut leader = Leader::new();

@@ -249,7 +249,7 @@ fn why_tells_of_a_call_that_voids_turns_until_one_is_answered() {
 }
 
 #[test]
-fn so_many_calls_wait_at_most_and_after_ten_minutes_they_give_way() {
+fn so_many_calls_wait_at_most_and_after_ten_minutes_they_expire() {
     let mut leader = leader();
     for _ in 0..64 {
         ask(&mut leader, "feed");

@@ -266,7 +266,7 @@ fn a_paused_seat_leaves_the_others_their_turns() {
 }
 
 #[test]
-fn a_new_component_is_tried_at_once_and_counted_anew() {
+fn a_new_component_is_tried_at_once_and_counted_again() {
     let mut leader = Leader::new();
     leader.world.serve(&service("web"), spec("a", 1));
     for _ in 0..3 {

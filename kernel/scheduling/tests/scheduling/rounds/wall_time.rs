@@ -112,7 +112,7 @@ fn of_two_wishes_the_earlier_one_counts_and_one_for_the_past_is_soon() {
 }
 
 #[test]
-fn people_are_told_when_wall_time_was_set_anew() {
+fn people_are_told_when_wall_time_was_set_again() {
     let mut leader = waiting();
     let told = |leader: &Leader| {
         let events = leader.world.state.events.iter();

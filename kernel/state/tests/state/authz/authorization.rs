@@ -243,7 +243,7 @@ fn a_change_that_rules_have_allowed_which_are_not_in_force_any_more_is_not_made(
     let late = asked(&world, before, weigh(7));
     assert_eq!(world.apply_entry(&late), Reply::RulesChanged);
     assert!(is_unchanged(&state, &world.state));
-    // Nothing is remembered of it: decided anew, it is a new request.
+    // Nothing is remembered of it: decided again, it is a new request.
     let again = asked(&world, world.state.rules, weigh(7));
     assert!(matches!(world.apply_entry(&again), Reply::Done { .. }));
 }

@@ -358,7 +358,7 @@ fn without_a_soak_the_version_still_waits_until_the_last_member_has_installed_it
 }
 
 #[test]
-fn the_deadline_of_a_member_that_is_held_begins_anew_when_it_may_go_or_is_away() {
+fn the_deadline_of_a_member_that_is_held_begins_again_when_it_may_go_or_is_away() {
     for present in [vec![1, 2, 3], vec![1, 3]] {
         let mut fleet = Fleet::new(3, 0);
         fleet.declare(naming(NEW));
