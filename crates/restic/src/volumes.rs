@@ -5,8 +5,8 @@
 //! It thus has the same ID and master key, and follows a change of the password.
 //!
 //! *Guarantees*: a volume whose backups are in the namespace's repository stays there, so that
-//! retention and plain restic see all of them in one place. A marker for each repository keeps a lost
-//! one from passing for a new one.
+//! retention and plain restic see all of them in one place. A marker for each repository keeps a
+//! lost one from passing for a new one.
 
 use std::collections::BTreeSet;
 use std::path::Path;
