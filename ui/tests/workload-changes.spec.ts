@@ -1,5 +1,6 @@
-import { cp } from "node:fs/promises";
+import { execFileSync } from "node:child_process";
 import { join } from "node:path";
+import { fileURLToPath } from "node:url";
 import { expect, logIn, test } from "./support/fixtures";
 import { manifest } from "./support/manifest";
 
@@ -11,19 +12,19 @@ test("an open page follows a third-party workload from creation to removal @slow
   page,
   cluster,
 }) => {
-  await page.goto("/ui/workloads/Flock/wren?ns=default");
+  await page.goto("/ui/workloads/Witness/wren?ns=default");
   await expect(page.getByText("This object does not exist")).toBeVisible();
-  const component = new URL(
-    "../../plugins/simulator/tests/fixtures/birds-5ac7a69.wasm",
-    import.meta.url,
+  const archive = fileURLToPath(
+    new URL("../../tests/compatibility/fixtures/0b69562f/data.tar.xz", import.meta.url),
   );
-  await cp(component, join(cluster.directory, "git/platform/kelson/birds.wasm"));
+  const manifests = join(cluster.directory, "git/platform/kelson");
+  execFileSync("tar", ["-xf", archive, "-C", manifests, "witness.wasm"]);
   await cluster.commit(
     {
-      "kelson/birds.yaml": manifest("Framework", "default/birds", {
-        component: { path: "birds.wasm" },
+      "kelson/witness.yaml": manifest("Framework", "default/witness", {
+        component: { path: "witness.wasm" },
       }),
-      "kelson/wren.yaml": manifest("Flock", "default/wren", { run, birds: 1 }),
+      "kelson/wren.yaml": manifest("Witness", "default/wren", { run }),
     },
     "<b>Add</b> a third-party workload",
   );

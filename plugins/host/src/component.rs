@@ -6,11 +6,10 @@ use kelson_model::framework::{Description, Limits};
 use kelson_scheduler_api::{ComponentLoadError, SharedBytes};
 use wasmtime::Engine;
 use wasmtime::component::types::ComponentItem;
-use wasmtime::component::{Component, HasSelf, InstancePre, Linker};
+use wasmtime::component::{Component, HasSelf, Linker};
 
 use crate::bindings::{Framework, FrameworkPre};
 use crate::instance::Instance;
-use crate::legacy;
 use crate::limits;
 use crate::sandbox::Sandbox;
 use crate::text;
@@ -29,7 +28,6 @@ const ALLOWED_IMPORTS: [&str; 6] = [
 /// Linked code from which instances are created.
 pub(crate) enum Code {
     Component(FrameworkPre<Sandbox>),
-    Legacy(InstancePre<Sandbox>),
     Native(Arc<dyn Native>),
 }
 
@@ -93,18 +91,28 @@ pub(crate) fn check_header(content: &[u8]) -> Result<(), ComponentLoadError> {
 /// Links a component against the sandbox's imports only.
 pub(crate) fn link(engine: &Engine, component: &Component) -> Result<Code, ComponentLoadError> {
     check_imports(engine, component)?;
+    check_api(component)?;
     let forbidden = |error: wasmtime::Error| ComponentLoadError::ForbiddenImport(explain(&error));
     let mut linker: Linker<Sandbox> = Linker::new(engine);
     Framework::add_to_linker::<_, HasSelf<_>>(&mut linker, |sandbox| sandbox).map_err(forbidden)?;
-    if legacy::is_legacy(component) {
-        return legacy::link(linker, component)
-            .map(Code::Legacy)
-            .map_err(forbidden);
-    }
     let pre = linker.instantiate_pre(component).map_err(forbidden)?;
     FrameworkPre::new(pre)
         .map(Code::Component)
         .map_err(|error| ComponentLoadError::MissingExport(explain(&error)))
+}
+
+/// Rejects a component of the first scheduler API, which exports `describe` instead of `ask`.
+/// Supported components can name the same version, so only the export identifies it.
+fn check_api(component: &Component) -> Result<(), ComponentLoadError> {
+    let scheduler = component.get_export_index(None, "kelson:scheduler/scheduler@0.1.0");
+    match scheduler.and_then(|it| component.get_export_index(Some(&it), "describe")) {
+        Some(_) => Err(ComponentLoadError::MissingExport(
+            "it was built for a scheduler API that is no longer supported; rebuild it with the \
+             current SDK"
+                .to_owned(),
+        )),
+        None => Ok(()),
+    }
 }
 
 fn check_imports(engine: &Engine, component: &Component) -> Result<(), ComponentLoadError> {

@@ -3,15 +3,13 @@
 use kelson_model::quantity::Bytes;
 use kelson_scheduler_api::TurnError;
 use serde_json::json;
-use wasmtime::component::Instance;
 use wasmtime::{Engine, Store, Trap, UpdateDeadline};
 
-use crate::bindings::Framework;
+use crate::bindings::{Framework, FrameworkPre};
 use crate::call_error::{self, FailedCall};
 use crate::component::Code;
 use crate::cpu_limit::CpuLimit;
 use crate::instance::Budget;
-use crate::legacy;
 use crate::limits;
 use crate::meter::Meter;
 use crate::question::Question;
@@ -33,7 +31,6 @@ pub(crate) type Answer = Result<String, String>;
 /// An instantiated component or native scheduler.
 pub(crate) enum Guest {
     Component(Store<Sandbox>, Framework),
-    Legacy(Store<Sandbox>, Instance),
     Native(Box<NativeInstance>),
 }
 
@@ -46,24 +43,17 @@ impl Guest {
         budget: Budget,
     ) -> Result<Self, TurnError> {
         match code {
-            Code::Component(pre) => {
-                Self::instantiate(engine, sandbox, budget, |store| pre.instantiate(store))
-                    .map(|(store, exports)| Self::Component(store, exports))
-            }
-            Code::Legacy(pre) => {
-                Self::instantiate(engine, sandbox, budget, |store| pre.instantiate(store))
-                    .map(|(store, instance)| Self::Legacy(store, instance))
-            }
+            Code::Component(pre) => Self::instantiate(engine, pre, sandbox, budget),
             Code::Native(it) => Ok(Self::Native(Box::new(NativeInstance::start(it, sandbox)))),
         }
     }
 
-    fn instantiate<E>(
+    fn instantiate(
         engine: &Engine,
+        pre: &FrameworkPre<Sandbox>,
         sandbox: Sandbox,
         budget: Budget,
-        instantiate: impl FnOnce(&mut Store<Sandbox>) -> wasmtime::Result<E>,
-    ) -> Result<(Store<Sandbox>, E), TurnError> {
+    ) -> Result<Self, TurnError> {
         let mut store = Store::new(engine, sandbox);
         store.limiter(|sandbox| &mut sandbox.memory);
         // Check the call's CPU time at every epoch tick.
@@ -73,8 +63,8 @@ impl Guest {
         });
         store.set_hostcall_fuel(limits::HOST_CALL_BYTES);
         begin(store.data_mut(), Call::Start, budget);
-        match with_fuel(&mut store, budget, instantiate) {
-            Ok((exports, _)) => Ok((store, exports)),
+        match with_fuel(&mut store, budget, |store| pre.instantiate(store)) {
+            Ok((exports, _)) => Ok(Self::Component(store, exports)),
             Err(error) => Err(explain(store.data_mut(), &error)),
         }
     }
@@ -82,7 +72,7 @@ impl Guest {
     /// The host-side state of the guest.
     pub(crate) fn sandbox(&mut self) -> &mut Sandbox {
         match self {
-            Self::Component(store, _) | Self::Legacy(store, _) => store.data_mut(),
+            Self::Component(store, _) => store.data_mut(),
             Self::Native(native) => &mut native.sandbox,
         }
     }
@@ -112,9 +102,6 @@ impl Guest {
                         exports.call_turn(store, now, seed, number).map(silent)
                     }
                 }
-            }),
-            Self::Legacy(store, instance) => with_fuel(store, budget, |store| {
-                legacy::call(store, *instance, export)
             }),
             Self::Native(native) => match export {
                 Export::Ask(question, arguments) => {

@@ -35,7 +35,6 @@ mod guest;
 mod host;
 mod image_reference;
 mod instance;
-mod legacy;
 mod limits;
 mod log;
 mod log_store;
