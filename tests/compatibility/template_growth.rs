@@ -14,6 +14,16 @@ use crate::releases::{read_json, releases, root};
 /// Precedes the blank space for field names in the component; see `sample/witness.rs`.
 const MARKER: &[u8] = b"own-fields:";
 
+/// The paths of the task template's fields in a release. Only the last release has a `wit.json`.
+fn template_fields(release: &Path) -> Vec<String> {
+    if let Ok(text) = std::fs::read_to_string(release.join("template-fields.txt")) {
+        return text.lines().map(str::to_owned).collect();
+    }
+    let wit = read_json(&release.join("wit.json"));
+    let fields = wit["template.json"].as_object().unwrap();
+    fields.keys().cloned().collect()
+}
+
 /// The release's Witness component, with these names as integer fields of its kind.
 fn witness(release: &Path, fields: &[&str]) -> Vec<u8> {
     let mut tar = Command::new("tar");
@@ -32,10 +42,9 @@ fn witness(release: &Path, fields: &[&str]) -> Vec<u8> {
 fn a_released_scheduler_sees_canonical_values_and_its_own_fields_win_over_new_template_fields() {
     let template = read_json(&root().join("wit/schemas/template.json"));
     for release in releases() {
-        let released = read_json(&release.join("wit.json"));
-        let released = released["template.json"].as_object().unwrap();
+        let released = template_fields(&release);
         let names = template["properties"].as_object().unwrap().keys();
-        let added = names.filter(|name| !released.contains_key(&format!(".{name}")));
+        let added = names.filter(|name| !released.contains(&format!(".{name}")));
         let own: Vec<&str> = added.map(String::as_str).chain(["colour"]).collect();
 
         let mut spec = json!({
@@ -98,9 +107,9 @@ fn fields<'a>(schema: &'a Value, prefix: &str, found: &mut Vec<(String, &'a Valu
 #[test]
 fn every_template_field_after_version_2_is_registered_and_has_no_default() {
     let template = read_json(&root().join("wit/schemas/template.json"));
-    let released = read_json(&root().join("tests/compatibility/fixtures/24fd0100/wit.json"));
-    let released = released["template.json"].as_object().unwrap().keys();
+    let released = template_fields(&root().join("tests/compatibility/fixtures/24fd0100"));
     let mut old: Vec<String> = released
+        .iter()
         .map(|it| it.trim_start_matches('.').replace("[]", ".*"))
         .collect();
     // The fixture omits conditional schemas.
