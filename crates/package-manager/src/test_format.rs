@@ -21,7 +21,7 @@ const MAX_AGENTS: u16 = 9;
 /// With wider bounds, a drill would show nothing.
 const MAX_PAUSE: Millis = Millis(120_000);
 const MAX_LOSS_WINDOW: Millis = Millis(15_000);
-const NEWEST_FORMAT: u16 = 2;
+const FORMAT: u16 = 2;
 /// The node on which a drill runs its clients.
 pub const CLIENT_NODE: &str = "client";
 
@@ -35,9 +35,9 @@ pub struct PackageTest {
     /// Its file in the package.
     #[serde(skip)]
     pub path: String,
-    /// The version of the format, which selects the rules for levels.
-    #[serde(default = "one")]
-    pub format: u16,
+    /// The version of the format.
+    #[serde(default)]
+    format: Option<u16>,
     /// The profile to install.
     #[serde(default = "dev")]
     pub profile: String,
@@ -246,9 +246,6 @@ impl PackageTest {
     }
 
     fn check_drill(&self, drill: &Drill, wrong: &mut impl FnMut(&str, &str)) {
-        if self.format < 2 {
-            wrong("/spec/drill", "a drill needs `format: 2`");
-        }
         if self.client.is_none() {
             wrong("/spec/drill", "a drill needs `spec.client`");
         }
@@ -311,8 +308,9 @@ impl PackageTest {
                 &format!("there is no package in tests/{from}"),
             );
         }
-        if !(1..=NEWEST_FORMAT).contains(&self.format) {
-            wrong("/spec/format", "the format is 1 or 2");
+        if self.format.is_some_and(|it| it != FORMAT) {
+            let message = format!("only format {FORMAT} is supported; remove this field");
+            wrong("/spec/format", &message);
         }
         match &self.drill {
             Some(drill) => self.check_drill(drill, &mut wrong),

@@ -23,7 +23,7 @@ pub enum Level {
 }
 
 impl Level {
-    /// The level that these passed tests earn, by the rules of the newest format among them.
+    /// The level that these passed tests earn.
     pub fn of(passed: &[PackageTest]) -> Option<Self> {
         let is_spread = |it: &PackageTest| it.profile == PRODUCTION && it.agents >= 3;
         let episodes = |it: &PackageTest| it.drill.as_ref().map(|it| it.episodes());
@@ -36,12 +36,8 @@ impl Level {
             let is_checked = |it: &PackageTest| it.drill.is_some() || it.checks_after(|_| true);
             return passed.iter().any(is_checked).then_some(Self::Alpha);
         }
-        let is_production = if passed.iter().any(|it| it.format > 1) {
-            resilient.any(|it| is_spread(it) && episodes(it).is_some_and(|it| it == Episode::ALL))
-        } else {
-            let is_upgrade = |it: &Step| matches!(it, Step::Upgrade(_));
-            resilient.any(is_spread) && passed.iter().any(|it| it.checks_after(is_upgrade))
-        };
+        let is_production =
+            resilient.any(|it| is_spread(it) && episodes(it).is_some_and(|it| it == Episode::ALL));
         Some(match is_production {
             true => Self::Production,
             false => Self::Beta,

@@ -175,8 +175,5 @@ fn a_level_needs_a_check_after_what_it_claims() {
     assert_eq!(level(spread, "check, kill"), Some(Level::Alpha));
     assert_eq!(level("", "kill, upgrade, check"), Some(Level::Beta));
     assert_eq!(level(spread, "kill, check, upgrade"), Some(Level::Beta));
-    assert_eq!(
-        level(spread, "kill, upgrade, check"),
-        Some(Level::Production)
-    );
+    assert_eq!(level(spread, "kill, upgrade, check"), Some(Level::Beta));
 }

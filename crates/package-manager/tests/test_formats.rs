@@ -1,4 +1,4 @@
-//! The second format of tests: its drills, levels and recorded results.
+//! Package tests: their drills, levels and recorded results.
 
 use kelson_package_manager::{Catalog, Level, Package, RESULTS_FILE, TestResults, lint};
 
@@ -46,13 +46,16 @@ fn production_needs_every_episode_on_three_agents_with_that_profile() {
 }
 
 #[test]
-fn a_kill_and_an_upgrade_earn_production_only_in_the_first_format() {
+fn a_kill_and_an_upgrade_earn_only_beta_with_or_without_a_format() {
     let steps = "  profile: production\n  agents: 3\n  steps:
     - kill: {workload: a, slot: 0}\n    - upgrade: {instances: 3}\n";
-    for (format, level) in [("", Level::Production), ("  format: 2\n", Level::Beta)] {
+    for format in ["", "  format: 2\n"] {
         let replacements = [(TEST, "  steps:\n", steps), (TEST, "  format: 2\n", format)];
         let package = catalog([package("web", &replacements)]).package("web", None);
-        assert_eq!(Level::of(&package.unwrap().tests().unwrap()), Some(level));
+        assert_eq!(
+            Level::of(&package.unwrap().tests().unwrap()),
+            Some(Level::Beta)
+        );
     }
 }
 
@@ -70,8 +73,8 @@ fn each_mistake_in_a_drill_gives_one_error_at_its_place() {
     assert_eq!(errors(&[]), [""; 0]);
     let kill = "- kill: {workload: a, slot: 0}";
     for (from, to, wanted) in [
-        ("format: 2", "format: 1", "a drill needs `format: 2`"),
-        ("format: 2", "format: 3", "5: the format is 1 or 2"),
+        ("format: 2", "format: 1", "5: only format 2 is supported"),
+        ("format: 2", "format: 3", "5: only format 2 is supported"),
         ("slot: 0}", "slot: 0, locate: a}", "10: set exactly one of"),
         ("slot: 0}", "}", "10: set exactly one of"),
         (

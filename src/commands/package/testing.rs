@@ -72,15 +72,11 @@ fn parse_episode(text: &str) -> Result<Episode, String> {
 }
 
 /// The file that `--record` writes.
-fn record_path(catalog: &Catalog, tests: &[PackageTest]) -> Result<PathBuf> {
+fn record_path(catalog: &Catalog) -> Result<PathBuf> {
     let Origin::Package(directory) = catalog.origin() else {
         let failure = Failure::usage("--record needs the package's directory");
         bail!(failure.with_hint("pass its path, such as ./queue"));
     };
-    if tests.iter().all(|it| it.format < 2) {
-        let failure = Failure::usage("--record needs tests of format 2");
-        bail!(failure.with_hint("add `format: 2` to the `spec` of each test"));
-    }
     Ok(Path::new(directory).join(RESULTS_FILE))
 }
 
@@ -118,7 +114,7 @@ pub(super) async fn run(arguments: &Test, context: &Context) -> Result<Exit> {
         ));
     }
     let tests = selected(&package, arguments)?;
-    let record = arguments.record.then(|| record_path(&catalog, &tests));
+    let record = arguments.record.then(|| record_path(&catalog));
     let (record, checker) = (record.transpose()?, open_checker()?);
     let runner = TestRunner {
         package: package.clone(),
