@@ -1,7 +1,12 @@
 //! Lists the files of the built-in catalog for `src/catalog/store.rs` to embed.
+//!
+//! The earlier versions of a package in its `tests/` serve only its migration tests. The binary
+//! gets just their digests, which the package's recorded results cover.
 
 use std::path::{Path, PathBuf};
 use std::{env, fs, io};
+
+use sha2::{Digest as _, Sha256};
 
 fn main() -> Result<(), Box<dyn std::error::Error>> {
     let root = Path::new(&env::var("CARGO_MANIFEST_DIR")?).join("../../catalog");
@@ -9,13 +14,28 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
     let mut files = Vec::new();
     collect(&root, &mut files).map_err(|error| format!("cannot list the catalog: {error}"))?;
     files.sort();
-    let mut table = String::new();
+    let (mut embedded, mut omitted) = (String::new(), String::new());
     for file in &files {
         let name = file.strip_prefix(&root)?;
-        table.push_str(&format!("({name:?}, include_bytes!({file:?})),\n"));
+        if is_of_earlier_version(&root, name) {
+            let digest = Sha256::digest(fs::read(file)?);
+            let hex = String::from_iter(digest.iter().map(|it| format!("{it:02x}")));
+            omitted.push_str(&format!("({name:?}, \"sha256:{hex}\"),\n"));
+        } else {
+            embedded.push_str(&format!("({name:?}, include_bytes!({file:?})),\n"));
+        }
     }
-    let output = Path::new(&env::var("OUT_DIR")?).join("catalog.rs");
-    Ok(fs::write(output, format!("&[\n{table}]"))?)
+    let output = PathBuf::from(env::var("OUT_DIR")?);
+    fs::write(output.join("catalog.rs"), format!("&[\n{embedded}]"))?;
+    fs::write(output.join("omitted.rs"), format!("&[\n{omitted}]"))?;
+    Ok(())
+}
+
+/// Whether a file is below `PACKAGE/tests/VERSION`, and that folder holds a package.
+fn is_of_earlier_version(root: &Path, name: &Path) -> bool {
+    let folder = PathBuf::from_iter(name.iter().take(3));
+    name.iter().nth(1).is_some_and(|it| it == "tests")
+        && root.join(folder).join("package.yaml").is_file()
 }
 
 fn collect(directory: &Path, files: &mut Vec<PathBuf>) -> io::Result<()> {

@@ -23,7 +23,10 @@ fn assert_level(package: &str, tests: &[&str], level: &str) {
         return skip("this needs root; a single test also runs with slirp4netns and /dev/net/tun");
     }
     let folder = tempfile::tempdir().unwrap();
-    let mut command = cli(folder.path()).command(&["package", "test", package, "-o", "json"]);
+    // Only the source has the earlier versions that migration tests install.
+    let source = programs::workspace().unwrap().join("catalog").join(package);
+    let source = source.to_str().unwrap();
+    let mut command = cli(folder.path()).command(&["package", "test", source, "-o", "json"]);
     command
         .args(tests.iter().flat_map(|it| ["--test", it]))
         .env("PATH", path);

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use kelson_model::code::Code;
+use kelson_model::id::Digest;
 use kelson_model::source::Fault;
 use kelson_reconciler_core::manifest::{OVERLAY, pointer_join};
 use serde_json::Value;
@@ -37,6 +38,8 @@ pub struct Package {
     pub files: Files,
     /// The files that come from the build of this binary, and so differ between builds.
     pub(crate) supplied: Vec<String>,
+    /// The digests of the earlier versions in `tests/`, which a built-in package does not embed.
+    pub(crate) omitted: BTreeMap<&'static str, Digest>,
     pub(crate) document: Document,
     /// The declaration of `image`, if the installer provides that option.
     image: Option<OptionSpec>,
@@ -70,6 +73,7 @@ impl Package {
             spec,
             files,
             supplied: Vec::new(),
+            omitted: BTreeMap::new(),
             document,
         })
     }

@@ -302,6 +302,7 @@ impl PackageTest {
             && !package
                 .files
                 .contains_key(&format!("tests/{from}/package.yaml"))
+            && !package.lacks_earlier_version(self)
         {
             wrong(
                 "/spec/from",
@@ -351,6 +352,13 @@ impl PackageTest {
 }
 
 impl Package {
+    /// Whether a test starts from an earlier version that is only in Kelson's source, not in the
+    /// binary.
+    pub fn lacks_earlier_version(&self, test: &PackageTest) -> bool {
+        let path = (test.from.as_ref()).map(|it| format!("tests/{it}/package.yaml"));
+        path.is_some_and(|it| self.omitted.contains_key(it.as_str()))
+    }
+
     /// Its tests, in the order of their files.
     ///
     /// # Errors

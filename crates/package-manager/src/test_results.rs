@@ -1,5 +1,7 @@
 //! The level that a package's tests earn, and its record in `tests/results.json`.
 
+use std::collections::BTreeMap;
+
 use kelson_model::id::Digest;
 use serde::{Deserialize, Serialize};
 
@@ -91,7 +93,9 @@ impl Package {
     pub fn digest(&self) -> Digest {
         let files = self.files.iter().filter(|it| !self.supplied.contains(it.0));
         let files = files.filter(|(path, _)| !["README.md", RESULTS_FILE].contains(&path.as_str()));
-        let lines = files.map(|(path, it)| format!("{} {path}\n", Digest::of(it)));
+        let mut digests: BTreeMap<&str, Digest> = self.omitted.clone();
+        digests.extend(files.map(|(path, it)| (path.as_str(), Digest::of(it))));
+        let lines = digests.iter().map(|(path, it)| format!("{it} {path}\n"));
         Digest::of(String::from_iter(lines).as_bytes())
     }
 

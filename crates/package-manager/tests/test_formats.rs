@@ -136,6 +136,22 @@ fn a_test_needs_the_lockfiles_of_every_version_that_it_installs() {
 }
 
 #[test]
+fn built_in_packages_omit_their_earlier_versions_and_keep_their_records() {
+    let (catalog, mut migrations) = (Catalog::built_in(&[]), 0);
+    for name in catalog.names() {
+        let package = catalog.package(&name, None).unwrap();
+        assert!(package.results().is_some(), "{name}");
+        let mut paths = package.files.keys();
+        assert!(!paths.any(|it| it.ends_with("/package.yaml")), "{name}");
+        for test in package.tests().unwrap() {
+            assert_eq!(package.lacks_earlier_version(&test), test.from.is_some());
+            migrations += usize::from(test.from.is_some());
+        }
+    }
+    assert!(migrations > 0);
+}
+
+#[test]
 fn a_record_holds_until_a_file_other_than_the_readme_changes() {
     let results = TestResults {
         level: Level::Beta,

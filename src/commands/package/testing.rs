@@ -212,6 +212,15 @@ fn selected(package: &Package, arguments: &Test) -> Result<Vec<PackageTest>> {
         bail!(failure.with_hint(format!("choose from: {}", names.join(", "))));
     }
     tests.retain(|it| only.is_empty() || only.contains(&it.name));
+    for test in tests.extract_if(.., |it| package.lacks_earlier_version(it)) {
+        let (test, name) = (test.name, &package.name);
+        let message = format!("the test {test} needs an earlier version, which is not built in");
+        let hint = format!("in Kelson's source, run `kelson package test ./catalog/{name}`");
+        if !only.is_empty() {
+            bail!(Failure::usage(message).with_hint(hint));
+        }
+        eprint_line(&format!("warning: skipped: {message}; {hint}"));
+    }
     let plays = |test: &PackageTest, episode: &Episode| {
         let drill = test.drill.as_ref();
         drill.is_some_and(|it| it.episodes().contains(episode))

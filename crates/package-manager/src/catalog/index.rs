@@ -6,7 +6,7 @@ use bytes::Bytes;
 
 use super::git;
 use super::origin::Origin;
-use super::store::Store;
+use super::store::{OMITTED, Store, below};
 use crate::error::{Cause, Error, suggestion};
 use crate::format::is_name;
 use crate::package::{Files, Package, SPEC_FILE};
@@ -22,6 +22,8 @@ pub struct Catalog {
     fallback: Option<Box<Catalog>>,
     /// The build products of built-in packages, which a checkout of their source lacks too.
     supplied: Files,
+    /// The paths and digests of the files that its store lacks.
+    omitted: &'static [(&'static str, &'static str)],
 }
 
 impl Catalog {
@@ -32,6 +34,7 @@ impl Catalog {
         let supplied = supplied.map(|(path, it)| ((*path).to_owned(), Bytes::from_static(it)));
         Self {
             supplied: supplied.collect(),
+            omitted: OMITTED,
             ..Self::new(Origin::BuiltIn, Store::built_in(), None)
         }
     }
@@ -46,6 +49,7 @@ impl Catalog {
             origin,
             store,
             single: None,
+            omitted: &[],
             supplied: fallback.iter().flat_map(|it| it.supplied.clone()).collect(),
             fallback: fallback.map(Box::new),
         }
@@ -111,6 +115,10 @@ impl Catalog {
 
     fn read(&self, folder: &str, place: &str) -> Result<Package, Error> {
         let mut package = Package::new(self.store.files(folder)?, place)?;
+        let omitted = self.omitted.iter();
+        package.omitted = omitted
+            .filter_map(|(path, digest)| Some((below(path, folder)?, digest.parse().ok()?)))
+            .collect();
         for (path, bytes) in &self.supplied {
             if let Some((name, path)) = path.split_once('/')
                 && name == package.name

@@ -13,6 +13,8 @@ use crate::error::{Cause, Error};
 use crate::package::Files;
 
 static BUILT_IN: &[(&str, &[u8])] = include!(concat!(env!("OUT_DIR"), "/catalog.rs"));
+/// The files of the built-in catalog that the binary lacks, with their digests.
+pub(super) static OMITTED: &[(&str, &str)] = include!(concat!(env!("OUT_DIR"), "/omitted.rs"));
 
 /// Most files, and bytes, of one package.
 const MAX_FILES: usize = 2_000;
@@ -132,7 +134,7 @@ impl Collected {
     }
 }
 
-fn below<'a>(path: &'a str, folder: &str) -> Option<&'a str> {
+pub(super) fn below<'a>(path: &'a str, folder: &str) -> Option<&'a str> {
     match folder {
         "" => Some(path),
         _ => path.strip_prefix(folder)?.strip_prefix('/'),
