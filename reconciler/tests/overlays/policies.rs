@@ -103,6 +103,61 @@ fn an_ambiguous_rule_without_a_language_is_rejected_and_an_active_one_denies() {
 }
 
 #[test]
+fn a_stored_rule_of_the_old_dialect_denies_and_names_a_rewrite_that_works() {
+    for (old, rewrite, new) in [
+        (
+            "duration('2d') > 1000",
+            "duration('24h')",
+            "duration('48h') > duration('1s')",
+        ),
+        (
+            "quantity('7') / 8 == 0.875",
+            "quantity(a) / b",
+            "quantity(7) / 8 == quantity('0.875')",
+        ),
+        (
+            "int(quantity('7.5')) == 7",
+            "asApproximateFloat",
+            "int(quantity('7.5').asApproximateFloat()) == 7",
+        ),
+        (
+            "'é'.matches('^.{2}$')",
+            "size(bytes(text))",
+            "size(bytes('é')) == 2",
+        ),
+        (
+            "quantity('4') in [4, 8]",
+            ".exists(n,",
+            "[4, 8].exists(n, quantity('4') == quantity(n))",
+        ),
+        (
+            "1 < quantity('2')",
+            "wrap the left operand",
+            "quantity(1) < quantity('2')",
+        ),
+        (
+            "0.1 + 0.2 == 0.3",
+            "quantity('0.1') + 0.2",
+            "quantity('0.1') + 0.2 == quantity('0.3')",
+        ),
+    ] {
+        let faults = |language: &str, rule: &str| {
+            let spec = json!({"language": language, "rule": rule, "message": "not so"});
+            let mut repo = web();
+            let stored = vec![(key("Policy", "default", "p"), spec.into())];
+            repo.loader.set_external_policies(stored);
+            repo.load(None).loaded.faults
+        };
+        let denials = faults("legacy", old);
+        assert_eq!(denials.len(), 1, "{old}");
+        let denial = denials.first().unwrap();
+        assert_eq!(denial.code, Code::PolicyDenies);
+        assert!(denial.message.contains(rewrite), "{}", denial.message);
+        assert_eq!(faults("cel", new), [], "{new}");
+    }
+}
+
+#[test]
 fn a_policy_holds_in_its_namespace_and_below_for_what_it_matches() {
     let mut repo = Repo::with(&[
         ("a.yaml", &service("a, namespace: shop")),

@@ -7,23 +7,41 @@ use cel::common::ast::{CallExpr, Expr, LiteralValue};
 const ARITHMETIC: [&str; 3] = ["_+_", "_-_", "_*_"];
 pub(super) const ORDERING: [&str; 4] = ["_<_", "_<=_", "_>_", "_>=_"];
 
-/// Names the ambiguous construct, if this call is one. Its operands are not examined.
-pub(super) fn construct(call: &CallExpr) -> Option<&'static str> {
+/// Names the ambiguous construct and its rewrite in CEL, if this call is one. Its operands are not
+/// examined.
+pub(super) fn construct(call: &CallExpr) -> Option<(&'static str, &'static str)> {
     let name = call.func_name.as_str();
     let is_arithmetic = ARITHMETIC.contains(&name);
     Some(match (name, call.args.as_slice()) {
-        ("duration", _) => "`duration`",
-        ("_/_" | "_%_", _) => "division",
-        ("int", [operand]) if is_quantity(operand) => "`int` of a quantity",
-        ("matches", [.., pattern]) if depends_on_encoding(pattern) => {
-            "a pattern that counts characters, or is not ASCII,"
+        ("duration", _) => (
+            "`duration`",
+            "compare it with a duration in hours or less, such as `duration('24h')`, not with \
+             milliseconds",
+        ),
+        ("_/_" | "_%_", _) => (
+            "division",
+            "write `quantity(a) / b` for an exact result; `/` and `%` of integers truncate",
+        ),
+        ("int", [operand]) if is_quantity(operand) => {
+            ("`int` of a quantity", "write `int(q.asApproximateFloat())`")
         }
-        ("@in", [_, list]) if has_number(list) => "`in` with a list of numbers",
+        ("matches", [.., pattern]) if depends_on_encoding(pattern) => (
+            "a pattern that counts characters, or is not ASCII,",
+            "count characters, or limit bytes with `size(bytes(text))`",
+        ),
+        ("@in", [_, list]) if has_number(list) => (
+            "`in` with a list of numbers",
+            "write `[4, 8].exists(n, quantity(x) == quantity(n))`",
+        ),
         (_, [left, _]) if is_quantity(left) => return None,
-        (_, [_, right]) if is_quantity(right) && (is_arithmetic || ORDERING.contains(&name)) => {
-            "a quantity to the right of a number"
-        }
-        (_, operands) if is_arithmetic && operands.iter().any(is_decimal) => "decimal arithmetic",
+        (_, [_, right]) if is_quantity(right) && (is_arithmetic || ORDERING.contains(&name)) => (
+            "a quantity to the right of a number",
+            "wrap the left operand in `quantity`",
+        ),
+        (_, operands) if is_arithmetic && operands.iter().any(is_decimal) => (
+            "decimal arithmetic",
+            "write `quantity('0.1') + 0.2` for an exact result",
+        ),
         _ => return None,
     })
 }

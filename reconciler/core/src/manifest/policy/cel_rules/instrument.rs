@@ -135,6 +135,8 @@ impl<'a> Instrumenter<'a> {
             args,
         }) = &node.expr
             && CONVERSIONS.contains(&func_name.as_str())
+            // Without a language, `call` rejects any duration and gives its rewrite.
+            && (self.language == Language::Cel || func_name != "duration")
             && let [argument] = args.as_slice()
             && let Expr::Literal(_) = argument.expr
             && Value::resolve_val(node, &Context::with_env(Arc::clone(self.env))).is_err()
@@ -153,8 +155,8 @@ impl<'a> Instrumenter<'a> {
         }
         self.check_function(id, call)?;
         let is_undeclared = self.language == Language::Undeclared;
-        if let Some(what) = ambiguity::construct(call).filter(|_| is_undeclared) {
-            return Err((id, format!("{what} needs `language: cel`")));
+        if let Some((what, rewrite)) = ambiguity::construct(call).filter(|_| is_undeclared) {
+            return Err((id, format!("{what} needs `language: cel`: {rewrite}")));
         }
         self.ordered_amount = self.ordered_amount.take().or_else(|| ordered_amount(call));
         if let Some(target) = &mut call.target {
