@@ -20,6 +20,7 @@ mod help;
 mod installation;
 mod output;
 mod processes;
+mod release_skew;
 mod runtime;
 
 use std::process::ExitCode;

@@ -27,7 +27,6 @@ use tonic::transport::Channel;
 
 use crate::blob_cache::BlobCache;
 use crate::certificates::{CertificateFiles, Certificates};
-use crate::cgroup_migration::has_unseen_oom_kill;
 use crate::cluster_config::ClusterConfig;
 use crate::config::AgentConfig;
 use crate::dependencies::Dependencies;
@@ -507,6 +506,13 @@ fn parse_running(line: &str) -> Option<Input> {
         pid: pid.parse().ok()?,
         at: WallTime(at.parse().ok()?),
     })
+}
+
+/// Whether an exited task had an OOM kill that its shim could not see. A shim removes the cgroups
+/// that it knows, so one remains only if an agent has moved the running task to another.
+fn has_unseen_oom_kill(directory: &Path) -> bool {
+    let spec = read_record::<SpecRecord>(directory, SPEC).ok().flatten();
+    spec.is_some_and(|spec| spec.launch.groups.oom_kills() > 0)
 }
 
 /// Reads a task's outcome from its directory, after its shim is gone.

@@ -33,7 +33,6 @@ mod backup;
 mod blob_cache;
 mod capacity;
 mod certificates;
-mod cgroup_migration;
 mod clock;
 mod cluster_config;
 mod conditions;

@@ -21,7 +21,6 @@ use kelson_model::task::ExitCause;
 use kelson_model::time::WallTime;
 use rustix::fs::{FlockOperation, IFlags, flock, ioctl_getflags, ioctl_setflags};
 
-use crate::cgroup_migration::migrate;
 use crate::isolation::TaskCgroups;
 use crate::launch::{AdoptedShim, Launcher, prepare_failure, read_exit};
 use crate::record::{
@@ -99,13 +98,13 @@ pub(crate) fn recover(launcher: &Launcher) -> std::io::Result<Vec<RecoveredTask>
         };
         let directory = entry.path();
         match read_record::<SpecRecord>(&directory, SPEC) {
-            Ok(Some(mut spec)) if spec.order.task == task => {
+            Ok(Some(spec)) if spec.order.task == task => {
                 match inspect_restartable(&directory, &boot_id) {
                     Some((found, restart)) => {
                         if matches!(found, RecoveredState::Running { .. })
-                            && let Err(error) = migrate(&launcher.isolation, &directory, &mut spec)
+                            && let Err(error) = place_shim(launcher, &directory)
                         {
-                            tracing::warn!(%task, %error, "cannot move the task into the task unit; restart the task");
+                            tracing::warn!(%task, %error, "cannot move the shim into the task unit; restart the task");
                         }
                         if matches!(found, RecoveredState::Running { .. }) {
                             running.push(spec.clone());
@@ -149,8 +148,14 @@ pub(crate) fn recover(launcher: &Launcher) -> std::io::Result<Vec<RecoveredTask>
     }
     launcher.drivers.all().for_each(|it| it.adopt(&running));
     launcher.restricted_ports.adopt(&running);
-    launcher.isolation.vacate_service();
     Ok(out)
+}
+
+/// Moves an adopted task's shim into the task unit, in case its agent ended before doing so.
+fn place_shim(launcher: &Launcher, directory: &Path) -> std::io::Result<()> {
+    let running =
+        read_record::<RunningRecord>(directory, RUNNING).map_err(std::io::Error::other)?;
+    running.map_or(Ok(()), |it| launcher.isolation.place_shim(it.shim.pid))
 }
 
 /// Recovers a task without a usable specification: as exited if that is recorded, otherwise as an

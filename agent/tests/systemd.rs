@@ -1,5 +1,5 @@
 //! `kelson agent` under systemd with cgroup v2. The test boots a virtual machine and runs itself
-//! there; all scenarios share that boot. Units and upgrade steps are read from the manual.
+//! there; all scenarios share that boot. Units are read from the manual.
 #![expect(clippy::unwrap_used, clippy::indexing_slicing, reason = "tests")]
 
 use std::fs;
@@ -22,20 +22,17 @@ fn in_a_vm_tasks_and_limits_survive_restarts_upgrades_and_oom_kills() {
             root_needs_no_task_unit().await;
             the_documented_units_work_without_root().await;
             without_root_or_a_task_unit_restarts_work_and_limits_are_reported_missing().await;
-            the_documented_upgrade_migrates_tasks().await;
-            an_upgrade_in_place_migrates_tasks().await;
+            an_upgrade_from_the_last_release_keeps_tasks().await;
         });
     }
-    let released = programs::released("KELSON_V2_BINARY");
+    let released = programs::released("KELSON_RELEASED_BINARY");
     let manual = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/reference/systemd.md");
-    let upgrade = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/operate/upgrade.md");
     let mut vm = Vm::builder()
         .file(programs::kelson().unwrap(), CURRENT)
         .file(released.unwrap(), RELEASED)
         .file(std::env::current_exe().unwrap(), "/tests")
         .file(shim_exe(), shim_exe())
         .file(manual, "/systemd.md")
-        .file(upgrade, "/upgrade.md")
         .boot()
         .unwrap();
     for command in [
@@ -85,33 +82,15 @@ async fn without_root_or_a_task_unit_restarts_work_and_limits_are_reported_missi
     node.finish(1, pid).await;
 }
 
-async fn the_documented_upgrade_migrates_tasks() {
+async fn an_upgrade_from_the_last_release_keeps_tasks() {
     let node = Node::new("manual").await;
     sh(&format!("ln -s {RELEASED} /installed"));
     node.install(&node.command("/installed"), "");
     node.restart("systemctl start manual").await;
-    let steps = documented("unit=kelson-agent").replace("kelson-agent", "manual");
-    node.upgrade(&format!("ln -sf {CURRENT} /installed\n{steps}"))
-        .await;
-}
-
-/// A self-upgrade executes the new binary in the main process, which the release has moved into a
-/// leaf cgroup. The script reproduces that without a signed release.
-async fn an_upgrade_in_place_migrates_tasks() {
-    let node = Node::new("inplace").await;
-    let (old, new) = (node.command(RELEASED), node.command(CURRENT));
-    let wrapper = format!(
-        "leaf=/sys/fs/cgroup/system.slice/inplace.service/kelson-agent
-         if [ ! -e /old.pid ]; then
-             mkdir $leaf; echo 0 > $leaf/cgroup.procs
-             {old} & echo $! > /old.pid; wait
-         fi
-         exec {new}"
-    );
-    fs::write("/inplace.sh", wrapper).unwrap();
-    node.install("sh /inplace.sh", "");
-    node.restart("systemctl start inplace").await;
-    node.upgrade("kill $(cat /old.pid)").await;
+    node.upgrade(&format!(
+        "ln -sf {CURRENT} /installed; systemctl restart manual"
+    ))
+    .await;
 }
 
 /// An agent's service, and its kernel.
@@ -131,7 +110,7 @@ impl Node {
         format!("{binary} agent --data-dir /var/lib/{unit} --kernel {address}")
     }
 
-    /// Installs the unit that the manual of 24fd0100 gives, with further settings.
+    /// Installs a minimal unit, with further settings.
     fn install(&self, command: &str, settings: &str) {
         let unit = format!("[Service]\nExecStart={command}\nKillMode=process\nRestart=always");
         write_unit(self.unit, &format!("{unit}\n{settings}\n"));
@@ -241,9 +220,7 @@ impl Node {
 
 /// The manual's code block that contains this text.
 fn documented(text: &str) -> String {
-    let manual = ["/systemd.md", "/upgrade.md"]
-        .map(|it| fs::read_to_string(it).unwrap())
-        .concat();
+    let manual = fs::read_to_string("/systemd.md").unwrap();
     let block = manual.split("```").find(|it| it.contains(text)).unwrap();
     block.split_once('\n').unwrap().1.to_owned()
 }

@@ -50,6 +50,7 @@ use crate::commands::security::login::parse_token;
 use crate::connect::own_credentials;
 use crate::exit::{Exit, Failure};
 use crate::output::{Format, emit};
+use crate::release_skew;
 
 /// How long the previous kernel process may take to release the data directory.
 const DIRECTORY_LOCK_TIMEOUT: Duration = Duration::from_secs(3);
@@ -309,6 +310,7 @@ async fn run_member(
         _ = signals.next() => Ok(None),
         order = Upgrader::run(replacing, cue) => Ok(Some(order)),
         error = stopped() => Err(error),
+        Err(error) = release_skew::check_peers(&member, &arguments.data_dir) => Err(error),
         error = epoch_guard::watch(&arguments.data_dir, epoch, fences) => Err(error),
         subsystem = subsystems.join_next() => {
             let symptom = match subsystem {

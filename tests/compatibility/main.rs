@@ -6,7 +6,7 @@
 
 mod compile_cache;
 mod difference;
+mod release_skew;
 mod releases;
 mod template_growth;
 mod upgrade;
-mod upgrade_from_v2;

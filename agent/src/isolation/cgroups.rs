@@ -216,31 +216,6 @@ impl Isolation {
             .map_or(Ok(()), |it| it.place_shim(pid))
     }
 
-    /// Whether there is a task unit, and a task's only group is a v2 group elsewhere.
-    pub(crate) fn is_outside_task_unit(&self, groups: &TaskCgroups) -> bool {
-        let (Some(service), [group]) = (&self.service, groups.groups.as_slice()) else {
-            return false;
-        };
-        group.version == CgroupVersion::V2 && !group.path.starts_with(service.task_cgroup())
-    }
-
-    /// Disables the controllers that an earlier agent enabled in the agent's own service, which
-    /// would prevent its restart. Its tasks must have been migrated.
-    pub(crate) fn vacate_service(&self) {
-        let Some(service) = &self.service else {
-            return;
-        };
-        for parent in &self.previous_parents {
-            let upwards = parent.path.ancestors();
-            let disabled = upwards
-                .take_while(|path| path.starts_with(&service.cgroup))
-                .try_for_each(|path| switch_controllers(path, '-', &parent.controllers));
-            if let Err(error) = disabled {
-                tracing::warn!(%error, "cannot disable the service's cgroup controllers; a restart may fail");
-            }
-        }
-    }
-
     /// The tasks that have groups.
     pub(crate) fn tasks(&self) -> Vec<TaskId> {
         self.all_parents()
@@ -382,12 +357,12 @@ fn listed(group: &Path, file: &str) -> std::io::Result<Vec<String>> {
         .collect())
 }
 
-/// Enables (`+`) or disables (`-`) controllers for the children of a v2 group.
-fn switch_controllers(group: &Path, sign: char, controllers: &[String]) -> std::io::Result<()> {
+/// Enables controllers for the children of a v2 group.
+fn enable_controllers(group: &Path, controllers: &[String]) -> std::io::Result<()> {
     let file = group.join("cgroup.subtree_control");
     controllers
         .iter()
-        .try_for_each(|name| fs::write(&file, format!("{sign}{name}")))
+        .try_for_each(|name| fs::write(&file, format!("+{name}")))
 }
 
 fn create_parent(parent: &Cgroup) -> std::io::Result<()> {
@@ -399,7 +374,7 @@ fn create_parent(parent: &Cgroup) -> std::io::Result<()> {
             .into_iter()
             .chain([parent.path.as_path()])
         {
-            switch_controllers(group, '+', &parent.controllers)?;
+            enable_controllers(group, &parent.controllers)?;
         }
     }
     Ok(())
@@ -433,7 +408,7 @@ fn try_below(
 /// cgroup, it moves into a leaf. Otherwise nothing is enforced, which is reported.
 fn enable(own: &Path) -> std::io::Result<Vec<String>> {
     let wanted = listed(own, "cgroup.controllers")?;
-    let enable_all = || switch_controllers(own, '+', &wanted);
+    let enable_all = || enable_controllers(own, &wanted);
     if enable_all().is_ok() {
         return Ok(wanted);
     }

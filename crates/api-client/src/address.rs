@@ -39,13 +39,7 @@ pub trait Supervisor: fmt::Debug + Send + Sync {
 
 impl Address {
     fn plain(addresses: Addresses) -> Self {
-        Self {
-            dialer: Dialer::plain(addresses),
-            bearer: None,
-            token_command: None,
-            supervisor: None,
-            known: None,
-        }
+        Dialer::plain(addresses).into()
     }
 
     /// Makes requests wait for a kernel that `supervisor` restarts.
@@ -146,13 +140,7 @@ impl Address {
     pub fn pinned(addresses: Addresses, authority: &Digest) -> Result<Self, ClientError> {
         let tls = ClientTls::pinned(authority, Protocol::Http1)
             .map_err(|error| ClientError::invalid(error.to_string()))?;
-        Ok(Self {
-            dialer: Dialer::secure(addresses, tls),
-            bearer: None,
-            token_command: None,
-            supervisor: None,
-            known: None,
-        })
+        Ok(Dialer::secure(addresses, tls).into())
     }
 
     /// The kernel's supervisor, while it runs.
@@ -201,6 +189,18 @@ fn run_token_command(command: &str) -> Result<Secret, ClientError> {
     match token.expose().trim() {
         "" => Err(failed("its output is empty".to_owned())),
         line => Ok(Secret::new(line.to_owned())),
+    }
+}
+
+impl From<Dialer> for Address {
+    fn from(dialer: Dialer) -> Self {
+        Self {
+            dialer,
+            bearer: None,
+            token_command: None,
+            supervisor: None,
+            known: None,
+        }
     }
 }
 

@@ -22,6 +22,7 @@ use crate::arguments::Arguments;
 use crate::context::Context;
 use crate::exit::{Exit, Failure};
 use crate::output::{Progress, emit, eprint_line, print};
+use crate::release_skew::OLDEST_CLUSTER_VERSION;
 
 /// Maximum size of a signature file.
 const MAX_SIGNATURE_BYTES: u64 = 4 << 10;
@@ -99,9 +100,11 @@ pub(crate) async fn run(arguments: &Cluster, context: &Context) -> Result<Exit> 
         }
         ClusterAction::Try { arguments } => {
             Arguments::try_parse_from(arguments)?;
+            let mut supports = SUPPORTED_VERSIONS;
+            supports.oldest = OLDEST_CLUSTER_VERSION;
             emit(&serde_json::to_string(&BinaryInfo {
                 version: kelson_kernel::version().to_owned(),
-                supports: SUPPORTED_VERSIONS,
+                supports,
             })?)?;
         }
     }

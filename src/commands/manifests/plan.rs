@@ -69,6 +69,7 @@ pub(crate) async fn run(arguments: &Plan, context: &Context) -> Result<Exit> {
     // Report local errors before connecting to a kernel.
     arguments.place.open()?;
     let client = context.client().await?;
+    crate::release_skew::check_member(&client).await?;
     let _progress = Progress::start("Planning");
     let (live, scope) = observe_allowed(&client, context).await?;
     let planner = Planner {

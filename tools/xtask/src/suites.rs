@@ -8,10 +8,9 @@ use kelson_testkit::programs;
 
 use crate::{dev_tools, shell};
 
-/// The commit of a release, and the variable that names its binary.
-type Release = (&'static str, &'static str);
-const LATEST: Release = ("0b69562f", "KELSON_RELEASED_BINARY");
-const VERSION_2: Release = ("24fd0100", "KELSON_V2_BINARY");
+/// The commit of the last release, and the variable that names its binary.
+const LAST_RELEASE: &str = "0b69562f";
+const RELEASED_BINARY: &str = "KELSON_RELEASED_BINARY";
 
 /// A named group of slow tests.
 pub(crate) struct Suite {
@@ -90,7 +89,7 @@ pub(crate) const SUITES: &[Suite] = &[
         tests: &["slow_drill_"],
         prepare: |root, runner| {
             add_tools(&["weed"], root, runner)?;
-            provide(&[LATEST], root, runner)
+            provide_release(root, runner)
         },
     },
     Suite {
@@ -128,9 +127,9 @@ pub(crate) const SUITES: &[Suite] = &[
     },
     Suite {
         name: "release",
-        about: "upgrades clusters from builds of the last release and of cluster version 2",
+        about: "upgrades clusters from a build of the last release",
         tests: &["slow_upgrade_from_release"],
-        prepare: |root, runner| provide(&[LATEST, VERSION_2], root, runner),
+        prepare: provide_release,
     },
     Suite {
         name: "containers",
@@ -175,7 +174,7 @@ pub(crate) const SUITES: &[Suite] = &[
         name: "vm",
         about: "runs agents under systemd with cgroup v2, in an emulated machine",
         tests: &["::in_a_vm_"],
-        prepare: |root, runner| provide(&[VERSION_2], root, runner),
+        prepare: provide_release,
     },
 ];
 
@@ -207,11 +206,9 @@ pub(crate) fn add_tools(tools: &[&str], root: &Path, runner: &mut Command) -> Re
     Ok(())
 }
 
-fn provide(releases: &[Release], root: &Path, runner: &mut Command) -> Result<()> {
-    for (commit, variable) in releases {
-        if std::env::var_os(variable).is_none() {
-            runner.env(variable, build_release(root, commit)?);
-        }
+fn provide_release(root: &Path, runner: &mut Command) -> Result<()> {
+    if std::env::var_os(RELEASED_BINARY).is_none() {
+        runner.env(RELEASED_BINARY, build_release(root, LAST_RELEASE)?);
     }
     Ok(())
 }

@@ -13,8 +13,6 @@ use super::limit::Limit;
 
 /// How long to wait for a killed cgroup to become empty before reporting failure.
 const KILL_TIMEOUT: Duration = Duration::from_secs(5);
-/// How long moving the processes of a group may take.
-const MOVE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Which cgroup interface.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -119,28 +117,6 @@ impl TaskCgroups {
             group.add("cgroup.procs", pid).map_err(|error| {
                 std::io::Error::new(error.kind(), format!("{}: {error}", group.path.display()))
             })?;
-        }
-        Ok(())
-    }
-
-    /// Moves every process into other groups, including those that are forked meanwhile.
-    pub fn move_into(&self, target: &Self) -> std::io::Result<()> {
-        let begin = Instant::now();
-        while !self.is_empty() {
-            if begin.elapsed() > MOVE_TIMEOUT {
-                return Err(std::io::Error::other("processes remain in the old cgroup"));
-            }
-            // 0 stands for a process of another PID namespace; writing it would move the writer.
-            for pid in self
-                .groups
-                .iter()
-                .flat_map(Cgroup::pids)
-                .filter(|pid| *pid > 0)
-            {
-                for group in &target.groups {
-                    move_process(pid.unsigned_abs(), &group.path)?;
-                }
-            }
         }
         Ok(())
     }
