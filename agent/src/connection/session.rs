@@ -326,8 +326,6 @@ impl SessionContext {
             .await;
         self.link.send_replace(Some(Link {
             agent: attached.agent,
-            serves_discovery: attached.serves_discovery,
-            confirms_removals: attached.confirms_removals,
             config_version: attached.config_version.clone(),
             channel,
             out: out.clone(),

@@ -26,8 +26,6 @@ const MAX_RETRY_DELAY: Duration = Duration::from_secs(1);
 #[derive(Debug, Clone)]
 pub(crate) struct Link {
     pub(crate) agent: u64,
-    pub(crate) serves_discovery: bool,
-    pub(crate) confirms_removals: bool,
     pub(crate) config_version: Option<String>,
     pub(crate) channel: Channel,
     pub(crate) out: mpsc::Sender<AgentMessage>,
@@ -55,12 +53,8 @@ pub(super) async fn run(
     }
 }
 
-/// Returns only if the member has no service discovery. Its upgrade starts a new session.
+/// Reopens the stream whenever it fails.
 async fn retry(root: &Path, link: &Link, problem: &watch::Sender<Option<String>>) {
-    if !link.serves_discovery {
-        tracing::info!("service discovery is unavailable until the kernel is upgraded");
-        return;
-    }
     let (mut backoff, mut worked) = (retry_backoff(), Instant::now());
     loop {
         let opened = Instant::now();

@@ -13,8 +13,6 @@ use crate::connection::retry_backoff;
 
 /// A hung proxy must not hold up every stop. `stop.drain` can end the wait earlier.
 const DEADLINE: Duration = Duration::from_secs(2);
-/// The wait if the member is of a release that cannot confirm a removal.
-const UNCONFIRMED_DELAY: Duration = Duration::from_millis(500);
 
 /// Returns when the removal of a task's endpoint is acknowledged, or at the deadline.
 pub(crate) async fn await_removal(mut links: watch::Receiver<Option<Link>>, task: TaskId) {
@@ -22,16 +20,15 @@ pub(crate) async fn await_removal(mut links: watch::Receiver<Option<Link>>, task
         let mut backoff = retry_backoff();
         loop {
             let link = links.borrow_and_update().clone();
-            match link.map(|it| (it.confirms_removals, DiscoveryClient::new(it.channel))) {
-                Some((false, _)) => return sleep(UNCONFIRMED_DELAY).await,
-                Some((true, mut client)) => tokio::select! {
+            if let Some(link) = link {
+                let mut client = DiscoveryClient::new(link.channel);
+                tokio::select! {
                     reply = client.await_removal(Removal { task: task.0 }) => match reply {
                         Ok(_) => return,
                         Err(status) => tracing::debug!(%task, %status, "cannot confirm a removal"),
                     },
                     Ok(()) = links.changed() => continue,
-                },
-                None => {}
+                }
             }
             sleep(backoff.next_delay()).await;
         }

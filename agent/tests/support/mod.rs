@@ -1,6 +1,7 @@
 //! A kernel that does as a test says, and agents in this process that talk to it.
 #![expect(clippy::unwrap_used, clippy::panic, reason = "tests")]
 
+mod discovery;
 pub(crate) mod host;
 mod secrets;
 
@@ -110,6 +111,7 @@ impl FakeKernel {
             .add_service(AgentsServer::new(kernel.clone()))
             .add_service(KernelServer::new(kernel.clone()))
             .add_service(v1::secrets_server::SecretsServer::new(kernel.clone()))
+            .add_service(v1::discovery_server::DiscoveryServer::new(kernel.clone()))
             .serve_with_incoming(TcpListenerStream::new(listener));
         tokio::spawn(serving);
         kernel
@@ -406,8 +408,8 @@ impl Agents for FakeKernel {
             let attached = v1::Attached {
                 agent: 1,
                 lease_ms: 3000,
-                serves_discovery: false,
-                confirms_removals: false,
+                serves_discovery: true,
+                confirms_removals: true,
                 config_version: None,
                 cluster: kernel.inner.cluster.lock().unwrap().clone(),
                 members: kernel.inner.members.lock().unwrap().clone(),

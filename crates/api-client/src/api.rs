@@ -342,8 +342,7 @@ impl Client {
         self.stream("/v1/watch", &query).await
     }
 
-    /// Like [`Client::watch`] from the start, with further parameters that an older member may not
-    /// know. It is then asked without them.
+    /// Like [`Client::watch`] from the start, with a further parameter.
     ///
     /// # Errors
     /// As [`Client::get`].
@@ -355,10 +354,7 @@ impl Client {
     ) -> Result<ByteStream, ClientError> {
         let mut query = vec![("kinds", kinds), filter];
         query.extend(limit.map(|namespace| ("namespace", namespace.as_str())));
-        match self.stream("/v1/watch", &query).await {
-            Err(error) if error.is_unsupported() => self.watch(kinds, limit, None).await,
-            outcome => outcome,
-        }
+        self.stream("/v1/watch", &query).await
     }
 
     /// Opens a watch for [`ByteStream::changed`], without downloading the rows.

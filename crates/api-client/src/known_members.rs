@@ -1,6 +1,6 @@
 //! What a client remembers about a cluster between commands: its members and recovery epoch.
 //!
-//! It is not in the credentials file, which may be read-only or shared with older clients.
+//! It is not in the credentials file, which may be read-only or shared.
 
 use std::fs::{self, File};
 use std::io::{self, Read as _};

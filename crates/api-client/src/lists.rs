@@ -2,10 +2,8 @@
 //!
 //! *Guarantees:* a row that exists throughout a read is returned exactly once, because each page
 //! starts after the last key of the previous one. The index and the other fields are those of the
-//! first page. *Caveats:* an older member may ignore or reject a filter, so callers check the rows
-//! themselves too.
+//! first page.
 
-use kelson_model::code::Code;
 use kelson_model::report::{StatusReport, TaskList};
 use kelson_model::view::{List, ObjectView};
 use serde::de::DeserializeOwned;
@@ -85,24 +83,7 @@ impl PagedList for List<ObjectView> {
 }
 
 impl Client {
-    /// Sends a GET request with `query` and `filters`, or without the filters if the member
-    /// predates them.
-    ///
-    /// # Errors
-    /// As [`Client::get_as`].
-    pub async fn get_filtered<T: DeserializeOwned>(
-        &self,
-        path: &str,
-        query: &Query<'_>,
-        filters: &Query<'_>,
-    ) -> Result<T, ClientError> {
-        match self.get_as(path, &[query, filters].concat()).await {
-            Err(error) if error.is_unsupported() => self.get_as(path, query).await,
-            outcome => outcome,
-        }
-    }
-
-    /// Like [`Client::get_filtered`], for a list of any length.
+    /// Reads the rows of a list of any length that match `query` and `filters`.
     ///
     /// # Errors
     /// As [`Client::get_as`].
@@ -111,10 +92,7 @@ impl Client {
         query: &Query<'_>,
         filters: &Query<'_>,
     ) -> Result<T, ClientError> {
-        match self.pages(&[query, filters].concat(), T::PAGE_ROWS).await {
-            Err(error) if error.is_unsupported() => self.get_as(T::PATH, query).await,
-            outcome => outcome,
-        }
+        self.pages(&[query, filters].concat(), T::PAGE_ROWS).await
     }
 
     /// Reads a list in pages of `rows` rows.
@@ -137,12 +115,5 @@ impl Client {
             list.append(page);
         }
         Ok(list)
-    }
-}
-
-impl ClientError {
-    /// Whether the member does not know the route or a parameter.
-    pub fn is_unsupported(&self) -> bool {
-        self.code == Some(Code::UnreadableRequest.into())
     }
 }

@@ -8,7 +8,6 @@ use clap::Args;
 use kelson_api_client::user;
 use kelson_kernel::backup::{BackupPassword, BackupSecrets, secrets_of_backup};
 use kelson_model::backup::{BackupKeysAnswer, BackupKeysRequest};
-use kelson_model::code::Code;
 use kelson_model::principal::Principal;
 use kelson_model::secret::SecretName;
 use kelson_trust::{
@@ -129,18 +128,11 @@ pub(super) async fn fetch_keys(context: &Context) -> Result<BackupKeys> {
         principal: Principal::new(&user(), "cli"),
         recipient: key.public(),
     };
-    let answer = context
+    let answer: BackupKeysAnswer = context
         .client()
         .await?
         .post_as("/v1/snapshot/keys", &request)
-        .await;
-    let answer: BackupKeysAnswer =
-        answer.map_err(|error| match error.code == Some(Code::Denied.into()) {
-            // The caller was allowed to save the state, and members deny routes that they lack.
-            true => Failure::new(Exit::Refused, "this cluster is too old to export its keys")
-                .with_hint("upgrade it, or save from a stopped member with --data-dir"),
-            false => Failure::from(error),
-        })?;
+        .await?;
     Ok(BackupKeys::decrypt(answer.file.as_bytes(), &key.into())?)
 }
 

@@ -379,11 +379,7 @@ pub(crate) async fn trace(arguments: &Trace, context: &Context) -> Result<Exit> 
     let recorded = release.filter(|it| !it.commits.is_empty());
     let first_generation = release.map_or(generation, |it| it.number);
     let is_wanted = generation_filter(key.clone(), first_generation);
-    let rows = match read_permitted(&client, Some(&key.namespace), None, 2, is_wanted).await {
-        // Older members serve the history only to cluster-wide roles.
-        Err(failure) if failure.code == Some(Code::Denied.into()) => Vec::new(),
-        rows => rows?,
-    };
+    let rows = read_permitted(&client, Some(&key.namespace), None, 2, is_wanted).await?;
     let mut rows = rows.into_iter();
     let (row, before) = (rows.next(), rows.next().and_then(|it| it.revision));
     let (revision, by, at) = match (recorded, row) {

@@ -47,7 +47,7 @@ struct Description {
     tasks: TaskList,
     drift: Vec<DriftRow>,
     events: Vec<EventView>,
-    /// Absent if the member predates it.
+    /// Absent if it cannot be read.
     record: Option<WorkloadRecordView>,
 }
 

@@ -16,9 +16,8 @@ use crate::output::{Palette, details, print, sanitize, section};
 pub(super) async fn run(agent: &AgentView, client: &Client, context: &Context) -> Result<Exit> {
     let tasks = TaskFilter::live_on(&agent.id).fetch(client).await?;
     let (on_agent, mentions) = ([("agent", &*agent.id)], [("q", &*agent.id)]);
-    let mut volumes: List<VolumeView> = client.get_filtered("/v1/volumes", &[], &on_agent).await?;
-    volumes.items.retain(|it| it.agent == agent.id);
-    let list = client.get_filtered("/v1/events", &[], &mentions).await?;
+    let volumes: List<VolumeView> = client.get_as("/v1/volumes", &on_agent).await?;
+    let list = client.get_as("/v1/events", &mentions).await?;
     let events = events::mentioning(list, &[&agent.id]);
     let palette = context.palette();
     let answer =

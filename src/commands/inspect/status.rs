@@ -145,7 +145,7 @@ pub(crate) async fn run(arguments: &Status, context: &Context) -> Result<Exit> {
     Ok(Exit::Success)
 }
 
-/// Names the child namespaces that have problems. An older member reports none.
+/// Names the child namespaces that have problems.
 async fn point_to_children(client: &Client, namespace: &Namespace) {
     #[derive(serde::Deserialize)]
     #[serde(rename_all = "camelCase")]

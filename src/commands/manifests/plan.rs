@@ -187,7 +187,7 @@ pub(crate) async fn complete(
         namespaces = now.items;
     }
     if draft.plan.has_changes() {
-        // An older cluster lacks the route, and the warnings then say nothing of backups.
+        // If this fails, the warnings omit backups.
         draft.backups = crate::commands::workloads::backup::statuses(client, namespace)
             .await
             .ok();

@@ -13,9 +13,7 @@ use crate::output::{Output, sanitize};
 /// The agent with this ID or unique name. A node often has the name of the one that it replaces, so
 /// agents that are gone count only if no other matches.
 pub(crate) async fn find_agent(client: &Client, name: &str) -> Result<AgentView, Failure> {
-    let list: List<AgentView> = client
-        .get_filtered("/v1/agents", &[], &[("agent", name)])
-        .await?;
+    let list: List<AgentView> = client.get_as("/v1/agents", &[("agent", name)]).await?;
     let (gone, current): (Vec<_>, Vec<_>) = list
         .items
         .into_iter()
@@ -60,7 +58,7 @@ pub(crate) async fn agent_names(
         _ => vec![None],
     };
     for query in queries {
-        let list = client.get_filtered::<List<AgentView>>("/v1/agents", &[], query.as_slice());
+        let list = client.get_as::<List<AgentView>>("/v1/agents", query.as_slice());
         let Ok(list) = list.await else { break };
         names.extend(list.items.into_iter().map(|it| (it.id, it.name)));
     }

@@ -49,10 +49,9 @@ pub(crate) async fn status_sample(
     client: &Client,
     limit: Option<&Namespace>,
 ) -> Result<StatusReport, Failure> {
-    let filters = [("limit", "1000")];
-    Ok(client
-        .get_filtered("/v1/status", &scope(limit), &filters)
-        .await?)
+    let mut query = scope(limit);
+    query.push(("limit", "1000"));
+    Ok(client.get_as("/v1/status", &query).await?)
 }
 
 /// The statuses of the sources.
@@ -63,9 +62,9 @@ pub(crate) async fn source_statuses(
     client: &Client,
     limit: Option<&Namespace>,
 ) -> Result<Vec<SourceStatus>, Failure> {
-    let report: StatusReport = client
-        .get_filtered("/v1/status", &scope(limit), &[("limit", "0")])
-        .await?;
+    let mut query = scope(limit);
+    query.push(("limit", "0"));
+    let report: StatusReport = client.get_as("/v1/status", &query).await?;
     Ok(report.sources)
 }
 

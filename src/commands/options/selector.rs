@@ -1,4 +1,4 @@
-//! `-l`, `--selector`. It is evaluated here, so that it also works with older members.
+//! `-l`, `--selector`. It is evaluated by the client.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -293,7 +293,7 @@ async fn task_by_id(client: &Client, limit: Option<&Namespace>, id: &str) -> Res
         Ok(_) => Ok(Vec::new()),
         Err(error) if error.code == Some(Code::NoSuchTask.into()) => Ok(Vec::new()),
         // A user of one namespace is denied for a task that does not exist. The list tells which.
-        Err(error) if error.is_unsupported() || error.code == Some(Code::Denied.into()) => {
+        Err(error) if error.code == Some(Code::Denied.into()) => {
             let filter = TaskFilter {
                 namespace: limit,
                 ..TaskFilter::default()

@@ -114,7 +114,7 @@ async fn delete(client: &Client, context: &Context, id: VolumeId, yes: bool) -> 
     };
     let is_owned = volume.orphaned_at.is_none();
     if is_owned {
-        // An older cluster lacks the route, and the warning then says nothing of backups.
+        // If this fails, the warning omits backups.
         let statuses = backup::statuses(client, Some(&volume.object.namespace)).await;
         let series = statuses.iter().flatten().find(|it| {
             it.object == volume.object
