@@ -94,7 +94,7 @@ impl Candidate {
     fn is_empty(&self, path: &str) -> bool {
         self.files.read_at(path).is_ok_and(|file| {
             let text = decode_lossy(&file.bytes);
-            let lines = text.trim_start_matches('\u{feff}').lines();
+            let lines = text.lines();
             let mut code = lines.map(|it| it.split('#').next().unwrap_or_default().trim());
             code.all(|it| matches!(it, "" | "---" | "..."))
         })

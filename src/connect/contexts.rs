@@ -9,6 +9,7 @@ use clap::ArgMatches;
 use clap::parser::ValueSource;
 use kelson_model::object::is_valid_name;
 use kelson_node_lifecycle::files;
+use kelson_reconciler_core::manifest::decode_text;
 use serde::{Deserialize, Serialize};
 
 use super::credentials_lookup::default_file;
@@ -64,8 +65,8 @@ impl Contexts {
             return Ok(Self::default());
         };
         let bytes = files::read_bounded(&file, MAX_BYTES)?;
-        let json = bytes.strip_prefix("\u{feff}".as_bytes()).unwrap_or(&bytes);
-        serde_json::from_slice(json).map_err(|error| {
+        let parse = || -> Result<Self> { Ok(serde_json::from_str(&decode_text(&bytes)?)?) };
+        parse().map_err(|error| {
             let message = format!("cannot read {}: {error}", file.display());
             Failure::usage(message)
                 .with_hint("correct or delete the file")

@@ -3,8 +3,8 @@
 use super::Explanation;
 
 pub(super) const NOT_UTF8: Explanation = Explanation {
-    cause: "A `.yaml` or `.yml` file is binary, or is neither UTF-8 nor UTF-16. The position \
-            marks the first invalid byte.",
+    cause: "A `.yaml` or `.yml` file is binary, or is neither UTF-8 nor UTF-16 with a byte \
+            order mark. The position marks the first invalid byte.",
     fix: "Save it as UTF-8. If it is not a manifest, rename it or add it to `.kelsonignore`.",
     manual: None,
 };
@@ -67,8 +67,8 @@ pub(super) const AMBIGUOUS_SCALAR: Explanation = Explanation {
 };
 
 pub(super) const PARSER_MISMATCH: Explanation = Explanation {
-    cause: "Kelson's parsers for values and for positions read the file differently, usually \
-            because of a Unicode line separator (U+0085, U+2028 or U+2029).",
+    cause: "YAML 1.1 and YAML 1.2 read the value differently, because of a Unicode line \
+            separator (U+0085, U+2028 or U+2029), or of a string in brackets that starts with `?`.",
     fix: "Remove invisible characters, quote strings and write one field per line. If the error \
           remains, report a bug.",
     manual: None,

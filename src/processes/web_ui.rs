@@ -6,6 +6,7 @@ use std::time::Duration;
 use anyhow::{Context as _, Result, ensure};
 use clap::Args;
 use kelson_kernel::{Kernel, MemberTrust, api};
+use kelson_reconciler_core::manifest::decode_text;
 use kelson_trust::{Listener, Secret, ServerCertificate, ServerTls};
 use kelson_ui_server::{Bundle, OidcClient, member_routes};
 use serde::{Deserialize, Serialize};
@@ -146,9 +147,9 @@ impl CertificateFiles {
 }
 
 async fn read(file: &Path) -> Result<Secret> {
-    let text = tokio::fs::read_to_string(file).await;
-    let text = Secret::new(text.with_context(|| format!("cannot read {}", file.display()))?);
+    let failed = || format!("cannot read {}", file.display());
+    let bytes = tokio::fs::read(file).await.with_context(failed)?;
     Ok(Secret::new(
-        text.expose().trim_start_matches('\u{feff}').trim(),
+        decode_text(&bytes).with_context(failed)?.trim(),
     ))
 }

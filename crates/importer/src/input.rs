@@ -4,6 +4,8 @@ use std::fs::{self, File};
 use std::io::Read as _;
 use std::path::{Path, PathBuf};
 
+use kelson_reconciler_core::manifest::decode_text;
+
 use crate::tree::{Node, Value};
 use crate::workload::Application;
 use crate::{Format, Level, Options, compose, parse};
@@ -32,17 +34,7 @@ pub(crate) fn bytes_of(path: &Path) -> Result<Vec<u8>, String> {
 }
 
 pub(crate) fn decode(bytes: &[u8]) -> Result<String, String> {
-    let utf16 = |unit: fn([u8; 2]) -> u16| {
-        let units: Vec<u16> = bytes.as_chunks().0.iter().copied().map(unit).collect();
-        String::from_utf16(&units).ok()
-    };
-    let text = match bytes {
-        [0xff, 0xfe, ..] | [_, 0, ..] => utf16(u16::from_le_bytes),
-        [0xfe, 0xff, ..] | [0, _, ..] => utf16(u16::from_be_bytes),
-        _ => String::from_utf8(bytes.to_vec()).ok(),
-    };
-    let text = text.ok_or("the file is not UTF-8 or UTF-16; save it as UTF-8")?;
-    let text = text.trim_start_matches('\u{feff}');
+    let text = decode_text(bytes).map_err(|error| error.to_string())?;
     Ok(text.replace("\r\n", "\n").replace('\r', "\n"))
 }
 

@@ -8,7 +8,7 @@
 use std::sync::Arc;
 
 use ignore::gitignore::{Gitignore, GitignoreBuilder};
-use kelson_reconciler_core::manifest::Utf16;
+use kelson_reconciler_core::manifest::{DecodeCause, DecodeError, decode_text};
 
 use super::ignore_syntax::{is_pattern, translate};
 use super::limits::MAX_IGNORE_PATTERNS;
@@ -46,18 +46,15 @@ impl IgnoreFileError {
         }
     }
 
-    /// An error at the byte after the valid prefix `good`.
-    fn after(reason: &'static str, good: &[u8]) -> Self {
-        let number = |count: usize| u32::try_from(count + 1).unwrap_or(u32::MAX);
-        let line_start = good
-            .iter()
-            .rposition(|byte| *byte == b'\n')
-            .map_or(0, |at| at + 1);
-        let before = String::from_utf8_lossy(good.get(line_start..).unwrap_or_default());
+    fn undecodable(DecodeError { cause, position }: DecodeError) -> Self {
         Self {
-            reason,
-            line: number(good.iter().filter(|byte| **byte == b'\n').count()),
-            column: number(before.chars().count()),
+            reason: match cause {
+                DecodeCause::Utf8 => "it is not UTF-8",
+                DecodeCause::Utf16 => "it is not valid UTF-16",
+                DecodeCause::Nul => "it is binary, UTF-32, or UTF-16 without a byte order mark",
+            },
+            line: position.line,
+            column: position.column,
         }
     }
 
@@ -79,15 +76,7 @@ impl IgnoreFileError {
 impl IgnoreFile {
     /// Parses an ignore file.
     pub(super) fn parse(bytes: &[u8]) -> Result<Self, IgnoreFileError> {
-        let decoded = Utf16::detect(bytes).map(|it| it.decode(bytes)).transpose();
-        let decoded = decoded
-            .map_err(|good| IgnoreFileError::after("it is not valid UTF-16", good.as_bytes()))?;
-        let bytes = decoded.as_ref().map_or(bytes, String::as_bytes);
-        let text = std::str::from_utf8(bytes).map_err(|error| {
-            let good = bytes.get(..error.valid_up_to()).unwrap_or_default();
-            IgnoreFileError::after("it is not UTF-8", good)
-        })?;
-        let text = text.strip_prefix('\u{feff}').unwrap_or(text);
+        let text = decode_text(bytes).map_err(IgnoreFileError::undecodable)?;
         let lines = text
             .split('\n')
             .map(|it| it.strip_suffix('\r').unwrap_or(it));

@@ -176,7 +176,7 @@ impl TreeErrorKind {
                 "keep manifests in their own directory: kelson/, or the one given with --path"
             }
             Self::TooDeep { .. } => "move it up, or list a parent directory in .kelsonignore",
-            Self::BadIgnoreFile { .. } => "it has the syntax of .gitignore, in UTF-8 or UTF-16",
+            Self::BadIgnoreFile { .. } => "it has the syntax of .gitignore, in UTF-8",
             Self::Unreadable { .. } => "fix its permissions, or list it in .kelsonignore",
             Self::TooManyErrors { .. } => "fix the listed errors first",
         }

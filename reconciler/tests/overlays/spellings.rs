@@ -115,19 +115,19 @@ fn utf16_is_read_and_keeps_its_encoding_when_fixed() {
     let text = document("Service", "web", "run: {command: é𝄞}\ninstances: 2");
     let (mut repo, kinds) = (Repo::with(&[]), compile_kinds(&frameworks()).0);
     for order in [u16::to_le_bytes, u16::to_be_bytes] {
-        for mark in ["", "\u{feff}"] {
-            let encode = |text: &str| -> Vec<u8> {
-                [mark, text]
-                    .concat()
-                    .encode_utf16()
-                    .flat_map(order)
-                    .collect()
-            };
-            std::fs::write(repo.path().join("web.yaml"), encode(&text)).unwrap();
-            assert_eq!(manifest(&repo.load(None))["spec"]["run"]["command"], "é𝄞");
-            let typo = encode(&text.replace("instances", "instnaces"));
-            assert_eq!(fix("web.yaml", &typo, &kinds).unwrap().bytes, encode(&text));
-        }
+        let encode = |text: &str| -> Vec<u8> { text.encode_utf16().flat_map(order).collect() };
+        let marked = format!("\u{feff}{text}");
+        std::fs::write(repo.path().join("web.yaml"), encode(&marked)).unwrap();
+        assert_eq!(manifest(&repo.load(None))["spec"]["run"]["command"], "é𝄞");
+        let typo = encode(&marked.replace("instances", "instnaces"));
+        assert_eq!(
+            fix("web.yaml", &typo, &kinds).unwrap().bytes,
+            encode(&marked)
+        );
+
+        std::fs::write(repo.path().join("web.yaml"), encode(&text)).unwrap();
+        let message = only_fault(&repo.load(None), Code::NotUtf8).message.clone();
+        assert!(message.contains("without a byte order mark"), "{message}");
     }
 }
 
@@ -167,14 +167,22 @@ fn an_ignore_file_can_be_utf16() {
     let mut repo = Repo::with(&[("web.yaml", &service("web")), ("dé.yaml", &service("old"))]);
     let path = repo.path().join(".kelsonignore");
     for order in [u16::to_le_bytes, u16::to_be_bytes] {
-        for text in ["dé.yaml\r\n", "\u{feff}dé.yaml\r\n"] {
-            let mut bytes: Vec<u8> = text.encode_utf16().flat_map(order).collect();
-            std::fs::write(&path, &bytes).unwrap();
-            assert_eq!(good(&repo.load(None)), ["default/web"]);
-            assert_eq!(good(&repo.commit(None)), ["default/web"]);
-            bytes.push(b'x');
-            std::fs::write(&path, &bytes).unwrap();
-            assert_eq!(only_fault(&repo.load(None), Code::UnreadableFile).line, 2);
-        }
+        let mut bytes: Vec<u8> = "\u{feff}dé.yaml\r\n"
+            .encode_utf16()
+            .flat_map(order)
+            .collect();
+        std::fs::write(&path, &bytes).unwrap();
+        assert_eq!(good(&repo.load(None)), ["default/web"]);
+        assert_eq!(good(&repo.commit(None)), ["default/web"]);
+
+        std::fs::write(&path, bytes.split_at(2).1).unwrap();
+        let message = only_fault(&repo.load(None), Code::UnreadableFile)
+            .message
+            .clone();
+        assert!(message.contains("without a byte order mark"), "{message}");
+
+        bytes.push(b'x');
+        std::fs::write(&path, &bytes).unwrap();
+        assert_eq!(only_fault(&repo.load(None), Code::UnreadableFile).line, 2);
     }
 }

@@ -12,6 +12,7 @@ use kelson_model::config::{
 use kelson_model::principal::Principal;
 use kelson_model::secret::MAX_VALUE;
 use kelson_model::text::{pluralize, truncate};
+use kelson_reconciler_core::manifest::decode_text;
 
 use crate::context::Context;
 use crate::exit::{Exit, Failure};
@@ -114,10 +115,13 @@ fn parse_fields(arguments: &[String]) -> Result<BTreeMap<String, String>, Failur
             Some(path) => read_value(path).map_err(|error| {
                 Failure::usage(format!("cannot read `{field}` from {path:?}: {error}"))
             })?,
-            None => value.to_owned(),
+            // It may be the content of a file, as in `FIELD=$(cat FILE)`.
+            None => decode_text(value.as_bytes())
+                .map_err(|_| malformed())?
+                .into_owned(),
         };
         let lines = fields.entry(field.to_owned()).or_default();
-        lines.extend([value.trim_start_matches('\u{feff}').trim(), "\n"]);
+        lines.extend([value.trim(), "\n"]);
     }
     Ok(fields)
 }
@@ -131,13 +135,12 @@ fn read_value(path: &str) -> Result<String> {
         "-" => Box::new(std::io::stdin()),
         path => Box::new(std::fs::File::open(in_home.unwrap_or_else(|| path.into()))?),
     };
-    let text = std::io::read_to_string(input.take(MAX_VALUE as u64 + 1))?;
-    anyhow::ensure!(text.len() <= MAX_VALUE, "it exceeds {MAX_VALUE} bytes");
+    let mut bytes = Vec::new();
+    input.take(MAX_VALUE as u64 + 1).read_to_end(&mut bytes)?;
+    anyhow::ensure!(bytes.len() <= MAX_VALUE, "it exceeds {MAX_VALUE} bytes");
+    let text = decode_text(&bytes)?.into_owned();
     // Otherwise a failed command in a pipeline would remove the field.
-    anyhow::ensure!(
-        !text.trim_start_matches('\u{feff}').trim().is_empty(),
-        "it is empty"
-    );
+    anyhow::ensure!(!text.trim().is_empty(), "it is empty");
     Ok(text)
 }
 

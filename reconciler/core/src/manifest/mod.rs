@@ -70,9 +70,11 @@ pub use schema::units::{
     bytes as convert_bytes, cpus as convert_cpus, duration as convert_duration,
 };
 pub use schema::validate::{ChangeValidation, SpecViolation};
-pub use yaml::encoding::Utf16;
+pub use yaml::encoding::{DecodeCause, DecodeError, decode_lossy, decode_text};
 pub use yaml::parse::{
-    MAX_DEPTH, MAX_FILE_BYTES, MAX_NODES, decode_lossy, has_manifest, read_document, read_value,
+    MAX_DEPTH, MAX_FILE_BYTES, MAX_NODES, has_manifest, read_document, read_foreign, read_value,
 };
 pub use yaml::spans::Spans;
-pub use yaml::tree::Position;
+pub use yaml::tree::{
+    Content as YamlContent, Entry as YamlEntry, Node as YamlNode, Position, Scalar as YamlScalar,
+};

@@ -6,6 +6,7 @@ use std::path::Path;
 use anyhow::Result;
 use kelson_importer::Level;
 use kelson_reconciler::source::WorkTree;
+use kelson_reconciler_core::manifest::decode_text;
 use serde::Deserialize as _;
 use serde_json::Value;
 
@@ -32,8 +33,8 @@ pub(super) fn key(manifest: &Value) -> [&str; 3] {
 
 /// The manifests in a file, or `None` if it is not YAML.
 pub(super) fn documents(bytes: &[u8]) -> Option<Vec<Value>> {
-    let bytes = bytes.strip_prefix("\u{feff}".as_bytes()).unwrap_or(bytes);
-    let all = serde_yaml::Deserializer::from_slice(bytes).map(|it| Value::deserialize(it).ok());
+    let content = decode_text(bytes).ok()?;
+    let all = serde_yaml::Deserializer::from_str(&content).map(|it| Value::deserialize(it).ok());
     let mut all = all.collect::<Option<Vec<_>>>()?;
     all.retain(|it| text(it, "/apiVersion").is_some_and(|it| it.starts_with("kelson/")));
     Some(all)

@@ -7,6 +7,7 @@ use anyhow::{Result, bail};
 use kelson_importer::MAX_FILE_BYTES;
 use kelson_model::id::Digest;
 use kelson_node_lifecycle::files;
+use kelson_reconciler_core::manifest::decode_text;
 use serde::{Deserialize, Serialize};
 
 use super::Input;
@@ -73,8 +74,8 @@ impl Lock {
                 .with_hint("restore it from git, or delete it and import with --vendor --force")
         };
         let bytes = files::read_bounded(&file, MAX_FILE_BYTES)?;
-        let bytes = bytes.strip_prefix("\u{feff}".as_bytes()).unwrap_or(&bytes);
-        let mut lock: Self = serde_json::from_slice(bytes).map_err(|it| damaged(it.to_string()))?;
+        let text = decode_text(&bytes).map_err(|it| damaged(it.to_string()))?;
+        let mut lock: Self = serde_json::from_str(&text).map_err(|it| damaged(it.to_string()))?;
         if !lock
             .files
             .keys()

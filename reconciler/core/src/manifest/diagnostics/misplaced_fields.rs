@@ -98,14 +98,7 @@ fn own_fields(entry: &Entry, schema: &Value) -> usize {
 
 /// The last line of an entry.
 fn last_line(entry: &Entry) -> u32 {
-    let start = entry.key_range.start;
-    let end = entry.value.last().max(entry.key_range.end);
-    // A block scalar ends at the start of the next line.
-    if end.column == 1 && end.line > start.line {
-        end.line - 1
-    } else {
-        end.line
-    }
+    entry.value.last().max(entry.key_range.end).line
 }
 
 fn reindent(entry: &Entry, last: u32, extra_indent: u32, lines: &Lines<'_>) -> Option<Rewrite> {

@@ -43,6 +43,7 @@ fn parse_override(item: &Node) -> Option<(&str, Node)> {
         name,
         Node {
             content,
+            tag: None,
             ..*version
         },
     ))

@@ -297,7 +297,11 @@ fn added(patch: &Node, budget: &mut Budget) -> Result<Node, SpanError> {
         }
         Content::Scalar(_) | Content::Sequence(_) => return Ok(patch.clone()),
     };
-    let mut node = Node { content, ..*patch };
+    let mut node = Node {
+        content,
+        tag: None,
+        ..*patch
+    };
     merge(&mut node, patch, &mut BTreeSet::new(), budget)?;
     Ok(node)
 }

@@ -436,6 +436,7 @@ fn metadata_patch(overlay: &Node) -> Option<Node> {
         .collect();
     let mapping = |entries| Node {
         content: Content::Mapping(entries),
+        tag: None,
         ..spec.value
     };
     let below = |key: &str, value| {

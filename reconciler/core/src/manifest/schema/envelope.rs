@@ -317,6 +317,7 @@ fn without_spec(document: &Node) -> Node {
                 position: entry.value.position,
                 end: entry.value.end,
                 alias_range: entry.value.alias_range,
+                tag: None,
                 size: 1,
                 content: Content::Mapping(Vec::new()),
             },
@@ -327,6 +328,7 @@ fn without_spec(document: &Node) -> Node {
         position: document.position,
         end: document.end,
         alias_range: document.alias_range,
+        tag: None,
         size: document.size,
         content: Content::Mapping(
             document

@@ -61,6 +61,7 @@ fn none_to_mapping(node: &mut Node) {
             is_plain: true,
             scalar_type: ScalarType::Bool(true),
         }),
+        tag: None,
         ..*node
     };
     node.content = Content::Mapping(vec![Entry {
@@ -114,6 +115,7 @@ fn variable(item: &Node) -> Result<Entry, SpanError> {
     let part = |content| Node {
         content,
         alias_range: item.alias_range.or(Some(item.range())),
+        tag: None,
         ..*item
     };
     if let Some(text) = item.as_text() {

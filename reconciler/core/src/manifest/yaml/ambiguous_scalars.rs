@@ -133,6 +133,9 @@ pub(crate) fn detect(text: &str) -> Option<Ambiguity> {
         if let Ok(value) = u64::from_str_radix(&digits, radix) {
             return number(&format!("{name} number"), format!("{sign}{value}"));
         }
+        if u128::from_str_radix(&digits, radix).is_ok() && !unsigned.contains('_') {
+            return ambiguity("a rounded number", "");
+        }
     }
     if unsigned.contains('_')
         && unsigned
@@ -214,6 +217,7 @@ mod tests {
             "1E3",
             "1.5e-7",
             "0x1F",
+            "0x1FFFFFFFFFFFFFFFF",
             "0o17",
             "0b101",
             "1_000",

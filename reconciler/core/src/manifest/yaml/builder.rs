@@ -1,24 +1,39 @@
-//! Builds spanned trees from the events of saphyr-parser, within budgets.
+//! Builds spanned trees from the parser's events, within budgets.
 
 use std::collections::BTreeMap;
 
 use kelson_model::code::Code;
-use saphyr_parser::{Event, Parser, ScalarStyle, Span, StrInput};
 
 use super::ambiguous_scalars;
+use super::events::{Event, EventKind, Failure, Mark, Parser, Style};
+use super::extent::extent;
 use super::lines::Lines;
-use super::parse::{BYTES_PER_NODE, MAX_DEPTH, MAX_ERRORS, MAX_NODES};
+use super::parse::{Dialect, MAX_DEPTH, MAX_ERRORS};
+use super::parser_messages::ParserErrorKind;
+use super::separators;
+use super::strictness;
 use super::syntax_errors::{self, Bracket};
 use super::tree::{Content, Entry, Node, Position, Range, Scalar, ScalarType, truncate};
 use crate::manifest::diagnostics::error::SpanError;
+
+/// The anchor and the tag of a node.
+#[derive(Debug)]
+struct Properties {
+    anchor: Option<String>,
+    tag: Option<String>,
+}
 
 /// A collection that is not closed yet.
 #[derive(Debug)]
 struct OpenCollection {
     range: Range,
-    anchor: usize,
-    /// Whether it uses flow style.
+    properties: Properties,
+    /// Whether it is written in brackets.
     is_flow: bool,
+    /// Whether it or a collection around it is.
+    is_in_flow: bool,
+    /// The indentation that the further lines of a quoted string in it need.
+    min_indent: usize,
     size: usize,
     content: OpenContent,
 }
@@ -31,16 +46,6 @@ enum OpenContent {
         seen: BTreeMap<String, Range>,
         key: Option<(String, Range)>,
     },
-}
-
-/// A completely parsed document.
-#[derive(Debug)]
-pub(crate) struct Document {
-    pub(crate) root: Node,
-    /// The line in which it begins.
-    pub(crate) line: usize,
-    /// Whether it has an error that serde_yaml may not survive.
-    pub(crate) has_errors: bool,
 }
 
 /// The error that stopped parsing.
@@ -60,9 +65,9 @@ pub(crate) struct Builder<'a> {
     /// The number of file lines before this part.
     skipped: usize,
     open: Vec<OpenCollection>,
-    anchors: BTreeMap<usize, Node>,
-    /// The position of every anchor in this part, including those of earlier documents.
-    anchor_positions: BTreeMap<usize, Position>,
+    dialect: Dialect,
+    /// The node of each anchor, or `None` while it is open.
+    anchors: BTreeMap<String, Option<Node>>,
     nodes: usize,
     /// The number of nodes that the file's aliases have expanded to so far.
     pub(crate) expanded: usize,
@@ -72,61 +77,139 @@ pub(crate) struct Builder<'a> {
     document: Option<usize>,
     /// The number of documents before the current one.
     before: usize,
-    has_errors: bool,
-    pub(crate) documents: Vec<Document>,
+    pub(crate) documents: Vec<Node>,
     pub(crate) errors: Vec<SpanError>,
 }
 
 impl<'a> Builder<'a> {
     /// A builder for the part after the first `skipped` lines, whose aliases have expanded to
     /// `expanded` nodes.
-    pub(crate) fn new(lines: &'a Lines<'a>, skipped: usize, expanded: usize) -> Self {
+    pub(crate) fn new(
+        lines: &'a Lines<'a>,
+        dialect: Dialect,
+        skipped: usize,
+        expanded: usize,
+    ) -> Self {
         Self {
             lines,
             skipped,
             open: Vec::new(),
             anchors: BTreeMap::new(),
-            anchor_positions: BTreeMap::new(),
+            dialect,
             nodes: 0,
             expanded,
             anchored: 0,
             document: None,
             before: 0,
-            has_errors: false,
             documents: Vec::new(),
             errors: Vec::new(),
         }
     }
 
-    /// Parses the part, collecting its documents and errors in `self`.
-    pub(crate) fn run(&mut self, part: &str) -> Result<(), Box<ParseAbort>> {
-        let mut parser: Parser<'_, StrInput<'_>> = Parser::new_from_str(part);
-        while let Some(event) = parser.next_event() {
-            let outcome = match event {
-                Ok((event, span)) => self.handle_event(event, span),
-                Err(error) => {
-                    let at = error.marker();
-                    let position = self.position(at.line(), at.col());
-                    let stopped = syntax_errors::ParserError {
-                        lines: self.lines,
-                        document: self.document.unwrap_or(self.skipped + 1),
-                        position,
-                        info: error.info(),
-                        bracket: self.innermost_bracket(),
-                    };
-                    let line = usize::try_from(position.line).unwrap_or(usize::MAX);
-                    return Err(self.stop(syntax_errors::explain(&stopped), line));
-                }
+    /// Parses the part, collecting its documents and errors in `self`. If the file has Unicode line
+    /// separators, they are masked in `part`, and `unmasked` is the part as written.
+    pub(crate) fn run(
+        &mut self,
+        part: &str,
+        unmasked: Option<&str>,
+    ) -> Result<(), Box<ParseAbort>> {
+        let (mut parser, mut unmasked) = (Parser::new(part), unmasked.map(Parser::new));
+        while self.errors.len() < MAX_ERRORS {
+            let mut event = parser.next_event().map_err(|it| self.fail(part, it))?;
+            let (start, end) = extent(part, &event);
+            let range = Range {
+                start: self.position(start),
+                end: self.position(end),
             };
-            if let Err(span_error) = outcome {
-                let line = usize::try_from(span_error.position.line).unwrap_or(usize::MAX);
-                return Err(self.stop(span_error, line));
+            let is_last = event.kind == EventKind::StreamEnd;
+            let outcome = match &mut unmasked {
+                Some(parser) => self.unmask(&mut event, parser, range),
+                None => Ok(()),
+            };
+            if let Err(error) = outcome.and_then(|()| self.handle_event(part, event, range)) {
+                let line = error.position.line.max(range.start.line) as usize;
+                return Err(self.stop(error, line));
             }
-            if self.errors.len() >= MAX_ERRORS {
+            if is_last {
                 break;
             }
         }
         Ok(())
+    }
+
+    /// Restores the separators in an event, unless they change its meaning.
+    fn unmask(
+        &self,
+        event: &mut Event,
+        unmasked: &mut Parser<'_>,
+        range: Range,
+    ) -> Result<(), SpanError> {
+        match unmasked.next_event() {
+            Ok(original) if separators::agree(&event.kind, &original.kind) => {
+                event.kind = original.kind;
+                Ok(())
+            }
+            Ok(_) | Err(_) => {
+                let is_scalar = matches!(event.kind, EventKind::Scalar(..));
+                let parent = self.open.last().filter(|_| !is_scalar);
+                let start = parent.map_or(range.start, |it| it.range.start);
+                Err(syntax_errors::disagreement(start.min(self.lines.end())))
+            }
+        }
+    }
+
+    /// Explains why the parser stopped.
+    fn fail(&mut self, part: &str, failure: Failure) -> Box<ParseAbort> {
+        let (error, position) = match failure {
+            Failure::Character(byte) => {
+                let position = self
+                    .lines
+                    .position(self.lines.start(self.skipped + 1) + byte);
+                (syntax_errors::forbidden_character(position), position)
+            }
+            Failure::Syntax {
+                message,
+                at,
+                context,
+            } => {
+                let (at, start) = (self.position(at), self.position(context));
+                let position = if ParserErrorKind::is_in_token(&message) {
+                    start
+                } else {
+                    at
+                };
+                let token = part.get(context.byte..).unwrap_or_default();
+                // A string in place of a key has run on to a later quote.
+                if ParserErrorKind::NoColon.matches(&message)
+                    && token.starts_with(['"', '\''])
+                    && start.line < at.line
+                    && let Some(error) =
+                        syntax_errors::unclosed_quote(&self.parser_error(start, ""), start)
+                {
+                    (error, start)
+                } else {
+                    (
+                        syntax_errors::explain(&self.parser_error(position, &message)),
+                        position,
+                    )
+                }
+            }
+        };
+        self.stop(error, position.line as usize)
+    }
+
+    fn parser_error<'e>(
+        &'e self,
+        position: Position,
+        info: &'e str,
+    ) -> syntax_errors::ParserError<'e> {
+        syntax_errors::ParserError {
+            lines: self.lines,
+            document: self.document.unwrap_or(self.skipped + 1),
+            position,
+            info,
+            bracket: self.innermost_bracket(),
+        }
     }
 
     /// Discards the partly parsed document.
@@ -146,102 +229,131 @@ impl<'a> Builder<'a> {
         })
     }
 
-    fn position(&self, line: usize, column: usize) -> Position {
-        Position::new(line.saturating_add(self.skipped), column + 1)
+    fn position(&self, mark: Mark) -> Position {
+        Position::new(mark.line + 1 + self.skipped, mark.column + 1)
     }
 
     fn innermost_bracket(&self) -> Option<Bracket> {
-        let open = self.open.last().filter(|open| open.is_flow)?;
+        let open = self.open.iter().rfind(|open| open.is_flow)?;
         Some(match open.content {
             OpenContent::Sequence(_) => Bracket::sequence(open.range.start),
             OpenContent::Mapping { .. } => Bracket::mapping(open.range.start),
         })
     }
 
-    fn handle_event(&mut self, event: Event<'_>, span: Span) -> Result<(), SpanError> {
-        let range = Range {
-            start: self.position(span.start.line(), span.start.col()),
-            end: self.position(span.end.line(), span.end.col()),
+    fn handle_event(&mut self, part: &str, event: Event, range: Range) -> Result<(), SpanError> {
+        if self.dialect == Dialect::Manifest {
+            let min_indent = self.open.last().map_or(0, |it| it.min_indent);
+            strictness::check(part, &event, min_indent, || {
+                self.parser_error(range.start, "")
+            })?;
+        }
+        let token = part
+            .get(event.start.byte..event.end.byte)
+            .unwrap_or_default();
+        let properties = Properties {
+            anchor: event.anchor,
+            tag: event.tag,
         };
-        match event {
-            Event::Nothing | Event::StreamStart | Event::StreamEnd => Ok(()),
-            Event::DocumentStart(_) => {
+        match event.kind {
+            EventKind::StreamStart | EventKind::StreamEnd => Ok(()),
+            EventKind::DocumentStart => {
                 self.document = usize::try_from(range.start.line).ok();
                 self.before = self.documents.len();
-                self.has_errors = false;
                 self.anchors.clear();
-                self.nodes = 0;
                 self.anchored = 0;
+                if self.dialect == Dialect::Manifest {
+                    self.nodes = 0;
+                }
                 Ok(())
             }
-            Event::DocumentEnd => {
+            EventKind::DocumentEnd => {
                 self.document = None;
                 Ok(())
             }
-            Event::Alias(anchor) => self.expand_alias(anchor, range),
-            Event::Scalar(value, style, anchor, tag) => {
-                self.count(range.start)?;
-                if tag.is_some() {
-                    self.reject_tag(range);
-                }
-                let is_plain = style == ScalarStyle::Plain;
-                // serde_yaml fails on such an integer. It is reported later as an ambiguous scalar.
-                self.has_errors |= is_plain && ambiguous_scalars::exceeds_64_bits(&value);
-                let node = Node {
-                    position: range.start,
-                    end: range.end,
-                    alias_range: None,
-                    size: 1 + value.len() / BYTES_PER_NODE,
-                    content: Content::Scalar(Scalar {
-                        scalar_type: if is_plain {
-                            infer_type(&value)
-                        } else {
-                            ScalarType::Text
-                        },
-                        text: value.into_owned(),
-                        is_plain,
-                    }),
-                };
-                self.define_anchor(anchor, &node)?;
-                self.add(node, range)
+            EventKind::Alias(anchor) => self.expand_alias(&anchor, range),
+            EventKind::Scalar(text, style) => {
+                self.scalar(text, style == Style::Plain, range, properties)
             }
-            Event::SequenceStart(anchor, tag) => {
+            EventKind::SequenceStart => {
                 let content = OpenContent::Sequence(Vec::new());
-                self.start(range, anchor, tag.is_some(), content)
+                // Only the event of a list at the indentation of its key includes the dash.
+                let column = event.end.column.saturating_sub(token.ends_with('-').into());
+                self.start(
+                    range,
+                    properties,
+                    (!token.ends_with('[')).then_some(column),
+                    content,
+                )
             }
-            Event::MappingStart(anchor, tag) => {
+            EventKind::MappingStart => {
                 let content = OpenContent::Mapping {
                     entries: Vec::new(),
                     seen: BTreeMap::new(),
                     key: None,
                 };
-                self.start(range, anchor, tag.is_some(), content)
+                let is_flow = token.ends_with('{');
+                self.start(
+                    range,
+                    properties,
+                    (!is_flow).then_some(event.end.column + 1),
+                    content,
+                )
             }
-            Event::SequenceEnd | Event::MappingEnd => self.close(range),
+            EventKind::CollectionEnd => self.close(range),
         }
     }
 
-    /// Replaces an alias with a copy of its anchor's node.
-    fn expand_alias(&mut self, anchor: usize, range: Range) -> Result<(), SpanError> {
-        let Some(node) = self.anchors.get(&anchor) else {
-            return Err(match self.anchor_positions.get(&anchor) {
-                Some(place) => syntax_errors::earlier_anchor(range, Some(*place)),
-                None => SpanError::at_range(
-                    Code::Expansion,
-                    range,
-                    "the alias refers to a value that contains it",
-                    "write the value out",
-                ),
-            });
+    fn scalar(
+        &mut self,
+        text: String,
+        is_plain: bool,
+        range: Range,
+        properties: Properties,
+    ) -> Result<(), SpanError> {
+        self.begin_node(range.start, &properties)?;
+        let node = Node {
+            position: range.start,
+            end: range.end,
+            alias_range: None,
+            tag: None,
+            size: 1 + text.len() / self.dialect.bytes_per_node(),
+            content: Content::Scalar(Scalar {
+                scalar_type: if is_plain {
+                    plain_type(&text)
+                } else {
+                    ScalarType::Text
+                },
+                text,
+                is_plain,
+            }),
         };
+        self.finish_node(node, range, properties)
+    }
+
+    /// Replaces an alias with a copy of its anchor's node.
+    fn expand_alias(&mut self, anchor: &str, range: Range) -> Result<(), SpanError> {
+        let Some(node) = self.anchors.get(anchor) else {
+            let stopped = self.parser_error(range.start, "");
+            return Err(syntax_errors::unknown_anchor(&stopped));
+        };
+        let Some(node) = node else {
+            return Err(SpanError::at_range(
+                Code::Expansion,
+                range,
+                "the alias refers to a value that contains it",
+                "write the value out",
+            ));
+        };
+        let max_nodes = self.dialect.max_nodes();
         // Check the budget before copying, so that an alias bomb cannot exceed it.
         let size = node.size;
         let (nodes, expanded) = (
             self.nodes.saturating_add(size),
             self.expanded.saturating_add(size),
         );
-        if nodes > MAX_NODES || expanded > MAX_NODES {
-            let what = if nodes > MAX_NODES {
+        if nodes > max_nodes || expanded > max_nodes {
+            let what = if nodes > max_nodes {
                 "document"
             } else {
                 "file"
@@ -249,9 +361,12 @@ impl<'a> Builder<'a> {
             return Err(SpanError::at_range(
                 Code::Expansion,
                 range,
-                format!("the aliases of this {what} expand to more than {MAX_NODES} values"),
+                format!("the aliases of this {what} expand to more than {max_nodes} values"),
                 "write the values out, or make several smaller documents and files",
             ));
+        }
+        if self.dialect == Dialect::Foreign && self.open.len() + node.depth() > MAX_DEPTH {
+            return Err(syntax_errors::too_deep(range.start));
         }
         self.nodes = nodes;
         self.expanded = expanded;
@@ -260,53 +375,60 @@ impl<'a> Builder<'a> {
         self.add(node, range)
     }
 
-    fn count(&mut self, position: Position) -> Result<(), SpanError> {
-        self.nodes += 1;
-        if self.nodes > MAX_NODES {
-            return Err(SpanError::new(
-                Code::TooBig,
+    /// Counts a node, and checks its tag.
+    fn begin_node(&mut self, position: Position, properties: &Properties) -> Result<(), SpanError> {
+        // A `%TAG` directive can give each tag a long prefix.
+        let tag_bytes = properties.tag.as_ref().map_or(0, String::len);
+        self.nodes += 1 + tag_bytes / self.dialect.bytes_per_node();
+        let max_nodes = self.dialect.max_nodes();
+        if self.nodes > max_nodes {
+            let (what, hint) = match self.dialect {
+                Dialect::Manifest => ("document", "split it into several documents"),
+                Dialect::Foreign => ("file", "split it"),
+            };
+            let message = format!("the {what} has more than {max_nodes} values");
+            return Err(SpanError::new(Code::TooBig, position, message, hint));
+        }
+        if properties.tag.is_some() && self.dialect == Dialect::Manifest {
+            self.errors.push(SpanError::new(
+                Code::Unsupported,
                 position,
-                format!("the document has more than {MAX_NODES} values"),
-                "split it into several documents",
+                "the value has a tag (a word that begins with !)",
+                "remove the tag; the kind's schema sets the type, and quotes make a string",
             ));
+        }
+        if let Some(anchor) = &properties.anchor {
+            self.anchors.insert(anchor.clone(), None);
         }
         Ok(())
     }
 
-    fn report(&mut self, span_error: SpanError) {
-        self.has_errors = true;
-        self.errors.push(span_error);
-    }
-
-    fn reject_tag(&mut self, range: Range) {
-        self.report(SpanError::new(
-            Code::Unsupported,
-            range.start,
-            "the value has a tag (a word that begins with !)",
-            "remove the tag; the kind's schema sets the type, and quotes make a string",
-        ));
-    }
-
+    /// Opens a collection. `min_indent` is `None` if it is written in brackets.
     fn start(
         &mut self,
         range: Range,
-        anchor: usize,
-        has_tag: bool,
+        properties: Properties,
+        min_indent: Option<usize>,
         content: OpenContent,
     ) -> Result<(), SpanError> {
-        self.count(range.start)?;
         if self.open.len() >= MAX_DEPTH {
             return Err(syntax_errors::too_deep(range.start));
         }
-        if has_tag {
-            self.reject_tag(range);
-        }
+        self.begin_node(range.start, &properties)?;
+        // Brackets, and a mapping of one pair within them, may continue at their key's column.
+        let parent = self.open.last();
+        let inherited = match parent {
+            Some(it) if it.is_in_flow => it.min_indent,
+            Some(it) => it.min_indent.saturating_sub(1),
+            None => 0,
+        };
+        let is_in_flow = min_indent.is_none() || parent.is_some_and(|it| it.is_in_flow);
         self.open.push(OpenCollection {
             range,
-            anchor,
-            // The start event of a flow collection spans its bracket; that of a block collection is
-            // empty.
-            is_flow: range.end > range.start,
+            properties,
+            is_flow: min_indent.is_none(),
+            is_in_flow,
+            min_indent: min_indent.filter(|_| !is_in_flow).unwrap_or(inherited),
             size: 1,
             content,
         });
@@ -344,38 +466,43 @@ impl<'a> Builder<'a> {
                 last
             },
             alias_range: None,
+            tag: None,
             size: open.size,
             content,
         };
-        self.define_anchor(open.anchor, &node)?;
-        self.add(node, open.range)
+        self.finish_node(node, open.range, open.properties)
     }
 
-    fn define_anchor(&mut self, anchor: usize, node: &Node) -> Result<(), SpanError> {
-        if anchor > 0 {
+    /// Tags a node, stores it under its anchor, and adds it to its parent.
+    fn finish_node(
+        &mut self,
+        mut node: Node,
+        range: Range,
+        properties: Properties,
+    ) -> Result<(), SpanError> {
+        node.tag = properties.tag.map(|it| truncate(&it).into());
+        if let Some(anchor) = properties.anchor {
+            let max_nodes = self.dialect.max_nodes();
             self.anchored = self.anchored.saturating_add(node.size);
-            if self.anchored > MAX_NODES {
+            if self.anchored > max_nodes {
                 return Err(SpanError::new(
                     Code::Expansion,
                     node.position,
-                    format!("the anchors of this document name more than {MAX_NODES} values"),
+                    format!("the anchors of this document name more than {max_nodes} values"),
                     "write the values out, or make several smaller documents",
                 ));
             }
-            self.anchor_positions.insert(anchor, node.position);
-            self.anchors.insert(anchor, node.clone());
+            // A later anchor of the same name, inside the node, takes precedence.
+            let stored = self.anchors.entry(anchor).or_default();
+            stored.get_or_insert_with(|| node.clone());
         }
-        Ok(())
+        self.add(node, range)
     }
 
     /// Adds a finished node to its parent. `range` is the position of the node or of its alias.
     fn add(&mut self, node: Node, range: Range) -> Result<(), SpanError> {
         let Some(open) = self.open.last_mut() else {
-            self.documents.push(Document {
-                root: node,
-                line: self.document.unwrap_or(self.skipped + 1),
-                has_errors: self.has_errors,
-            });
+            self.documents.push(node);
             return Ok(());
         };
         open.size += node.size;
@@ -398,7 +525,8 @@ impl<'a> Builder<'a> {
                              that begins with {",
                         ));
                     };
-                    if let Some(first) = seen.get(&scalar.text) {
+                    let may_repeat = self.dialect == Dialect::Foreign && scalar.text == "<<";
+                    if let Some(first) = seen.get(&scalar.text).filter(|_| !may_repeat) {
                         duplicate = Some(
                             SpanError::at_range(
                                 Code::DuplicateKey,
@@ -420,21 +548,23 @@ impl<'a> Builder<'a> {
                 }
             },
         }
-        if let Some(span_error) = duplicate {
-            self.report(span_error);
-        }
+        self.errors.extend(duplicate);
         Ok(())
     }
 }
 
-/// Infers the type of a plain scalar, for documents that cannot be passed to serde_yaml. For all
-/// others, serde_yaml decides.
-fn infer_type(text: &str) -> ScalarType {
+/// The type of a plain scalar, as serde_yaml resolves it.
+fn plain_type(text: &str) -> ScalarType {
+    let is_number = || {
+        text.starts_with(|it: char| it.is_ascii_digit() || matches!(it, '+' | '-' | '.'))
+            && (text.parse::<serde_yaml::Number>().is_ok()
+                || ambiguous_scalars::exceeds_64_bits(text))
+    };
     match text {
         "" | "null" | "Null" | "NULL" | "~" => ScalarType::Null,
         "true" | "True" | "TRUE" => ScalarType::Bool(true),
         "false" | "False" | "FALSE" => ScalarType::Bool(false),
-        text if serde_json::from_str::<serde_json::Number>(text).is_ok() => ScalarType::Number,
+        _ if is_number() => ScalarType::Number,
         _ => ScalarType::Text,
     }
 }

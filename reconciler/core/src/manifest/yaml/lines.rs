@@ -101,6 +101,13 @@ impl<'a> Lines<'a> {
         self.starts.partition_point(|start| *start <= byte)
     }
 
+    /// The position of a byte.
+    pub(crate) fn position(&self, byte: usize) -> Position {
+        let line = self.line_of(byte);
+        let before = self.text.get(self.start(line)..byte).unwrap_or_default();
+        Position::new(line, before.chars().count() + 1)
+    }
+
     /// The position of the last non-whitespace character.
     pub(crate) fn end(&self) -> Position {
         let line = self.line_of(self.trimmed_len.saturating_sub(1)).max(1);

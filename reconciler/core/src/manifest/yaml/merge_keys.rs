@@ -35,16 +35,17 @@ fn merge(node: &mut Node, errors: &mut Vec<SpanError>) {
     for entry in entries.iter_mut() {
         merge(&mut entry.value, errors);
     }
-    let Some(at) = entries.iter().position(is_merge_key) else {
+    if !entries.iter().any(is_merge_key) {
         return;
-    };
-    let value = entries.remove(at).value;
-    // The builder reports a second one as a duplicate key.
-    entries.retain(|entry| !is_merge_key(entry));
-    let sources = match value.content {
-        Content::Sequence(items) => items,
-        Content::Scalar(_) | Content::Mapping(_) => vec![value],
-    };
+    }
+    // Only the foreign dialect allows several.
+    let merged = Vec::from_iter(entries.extract_if(.., |entry| is_merge_key(entry)));
+    let sources = merged
+        .into_iter()
+        .flat_map(|entry| match entry.value.content {
+            Content::Sequence(items) => items,
+            Content::Scalar(_) | Content::Mapping(_) => vec![entry.value],
+        });
     let mut keys: BTreeSet<String> = entries.iter().map(|it| it.key.clone()).collect();
     for source in sources {
         if let Content::Mapping(merged) = source.content {

@@ -1,16 +1,18 @@
-//! Parses YAML into a tree with positions, within limits. Read `parse.rs` first.
+//! Reads YAML into a tree with positions, within limits, and edits it in place. Read `parse.rs`
+//! first.
 
-mod agreement;
 pub(crate) mod ambiguous_scalars;
-pub(crate) mod builder;
-mod cursor;
+mod builder;
 pub(crate) mod encoding;
+mod events;
+mod extent;
 pub(crate) mod indent;
 pub(crate) mod lines;
 mod merge_keys;
 pub(crate) mod parse;
-pub(crate) mod parser_messages;
-mod single_pass;
+mod parser_messages;
+mod separators;
 pub(crate) mod spans;
+mod strictness;
 pub(crate) mod syntax_errors;
 pub(crate) mod tree;

@@ -1,13 +1,9 @@
-//! Parses YAML files. Only this module, `single_pass.rs`, `builder.rs` and `agreement.rs` use a
-//! YAML library.
+//! Reads YAML files, both manifests and those that `kelson import` converts.
 //!
-//! *Flow*: the bytes are checked and decoded, and an ordinary file is parsed once, by serde_yaml.
-//! Any other is parsed by saphyr-parser for positions, spelling and budgets, and again by
-//! serde_yaml for values. The two results are then compared. After an unparsable document, both
-//! resume at the next `---`.
+//! *Flow*: the bytes are checked and decoded. `builder.rs` turns the parser's events into trees and
+//! enforces the budgets. After an unparsable document, parsing resumes at the next `---`.
 //!
-//! *Guarantees*: time and memory are bounded by the limits below for any input. A document on which
-//! the parsers disagree is rejected.
+//! *Guarantees*: time and memory are bounded by the limits below for any input.
 //!
 //! *Caveats*: only the first syntax error of a document is reported.
 
@@ -15,19 +11,16 @@ use std::borrow::Cow;
 
 use kelson_model::code::Code;
 use kelson_model::report::API_VERSION;
-use serde::Deserialize;
-use serde_yaml::Value as Yaml;
 
-use super::agreement;
 use super::ambiguous_scalars;
-use super::builder::{Builder, Document};
-use super::encoding::Utf16;
+use super::builder::Builder;
+use super::encoding::{DecodeCause, DecodeError, decode_text};
 use super::lines::Lines;
 use super::merge_keys;
-use super::single_pass;
+use super::separators;
 use super::spans::Spans;
 use super::syntax_errors;
-use super::tree::{Content, Node, Position, ScalarType, truncate};
+use super::tree::{Content, Node, Position};
 use crate::manifest::diagnostics::error::SpanError;
 
 /// Maximum file size, in bytes.
@@ -41,19 +34,38 @@ pub(crate) const BYTES_PER_NODE: usize = 256;
 /// Maximum number of errors collected per file.
 pub(crate) const MAX_ERRORS: usize = 1000;
 
+/// The rules that a file is read by.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Dialect {
+    Manifest,
+    /// A file of another tool. It may have tags, ambiguous scalars, several merge keys in a mapping,
+    /// and strings that continue at any indentation. Its budget is larger, but covers all its
+    /// documents.
+    Foreign,
+}
+
+impl Dialect {
+    pub(super) fn max_nodes(self) -> usize {
+        match self {
+            Self::Manifest => MAX_NODES,
+            Self::Foreign => 500_000,
+        }
+    }
+
+    pub(super) fn bytes_per_node(self) -> usize {
+        match self {
+            Self::Manifest => BYTES_PER_NODE,
+            Self::Foreign => 64,
+        }
+    }
+}
+
 /// The result of parsing one file.
 #[derive(Debug, Default)]
 pub(crate) struct ParsedYaml {
     /// The parsable documents, excluding empty ones.
     pub(crate) documents: Vec<Node>,
     pub(crate) errors: Vec<SpanError>,
-}
-
-/// Decodes a manifest as far as possible, for searching a file that may be invalid.
-pub fn decode_lossy(bytes: &[u8]) -> String {
-    decode(bytes)
-        .unwrap_or_else(|_| String::from_utf8_lossy(bytes))
-        .into_owned()
 }
 
 /// Checks a file's size and decodes it, without the byte order mark.
@@ -70,19 +82,13 @@ pub(crate) fn decode(bytes: &[u8]) -> Result<Cow<'_, str>, SpanError> {
             "split it, or move large content to a separate file and refer to it with `source:`",
         ));
     }
-    let invalid = |good: &str, encoding: &str| {
-        let message = format!("the file is not {encoding} from here on");
-        SpanError::new(Code::NotUtf8, end_of(good, 0), message, "save it as UTF-8")
-    };
-    if let Some(utf16) = Utf16::detect(bytes) {
-        let text = utf16.decode(bytes).map(Cow::Owned);
-        return text.map_err(|good| invalid(&good, "UTF-16"));
-    }
-    let text = std::str::from_utf8(bytes).map_err(|error| {
-        let good = bytes.get(..error.valid_up_to()).unwrap_or_default();
-        invalid(&String::from_utf8_lossy(good), "UTF-8")
-    })?;
-    Ok(text.strip_prefix('\u{feff}').unwrap_or(text).into())
+    decode_text(bytes).map_err(|DecodeError { cause, position }| {
+        let message = match cause {
+            DecodeCause::Utf8 | DecodeCause::Utf16 => format!("{cause} from here on"),
+            DecodeCause::Nul => cause.to_string(),
+        };
+        SpanError::new(Code::NotUtf8, position, message, "save it as UTF-8")
+    })
 }
 
 /// Whether a file has a document that is recognizably a manifest, valid or not.
@@ -95,16 +101,33 @@ pub fn has_manifest(bytes: &[u8]) -> bool {
     text.contains(API_VERSION) && read(&text).documents.iter().any(is_manifest)
 }
 
-/// The end position of `text`, which follows `skipped` lines.
-fn end_of(text: &str, skipped: usize) -> Position {
-    let lines = Lines::new(text);
-    let line = lines.count();
-    Position::new(line + skipped, lines.get(line).chars().count() + 1)
+/// Parses all documents of a manifest file.
+pub(crate) fn read(text: &str) -> ParsedYaml {
+    read_as(text, Dialect::Manifest)
 }
 
-/// Parses all documents of a file.
-pub(crate) fn read(text: &str) -> ParsedYaml {
-    // The parsers disagree on a block scalar that ends without a line break, so add one.
+/// Parses all documents of another tool's YAML or JSON file, with aliases and merge keys expanded.
+/// The caller limits its size.
+///
+/// # Errors
+/// The position of the first error, and a message with a hint.
+pub fn read_foreign(text: &str) -> Result<Vec<Node>, (Position, String)> {
+    let read = read_as(text, Dialect::Foreign);
+    match read.errors.into_iter().next() {
+        Some(error) => Err(describe(error)),
+        None => Ok(read.documents),
+    }
+}
+
+fn describe(error: SpanError) -> (Position, String) {
+    match error.hint.as_str() {
+        "" => (error.position, error.message),
+        hint => (error.position, format!("{}; {hint}", error.message)),
+    }
+}
+
+fn read_as(text: &str, dialect: Dialect) -> ParsedYaml {
+    // A block scalar at the end of a file has the same value with or without a last line break.
     let terminated;
     let text = if text.is_empty() || text.ends_with(['\n', '\r']) {
         text
@@ -112,17 +135,13 @@ pub(crate) fn read(text: &str) -> ParsedYaml {
         terminated = format!("{text}\n");
         &terminated
     };
-    let mut read = match single_pass::read(text) {
-        Some(documents) => ParsedYaml {
-            documents,
-            errors: Vec::new(),
-        },
-        None => read_with_both(text),
-    };
+    let mut read = build(text, dialect);
     read.documents.retain(|document| !is_empty(document));
     let mut walk = Vec::new();
     for document in &mut read.documents {
-        find_ambiguous_scalars(document, &mut walk);
+        if dialect == Dialect::Manifest {
+            find_ambiguous_scalars(document, &mut walk);
+        }
         merge_keys::resolve(document, &mut walk);
     }
     read.errors.append(&mut walk);
@@ -130,24 +149,23 @@ pub(crate) fn read(text: &str) -> ParsedYaml {
     read
 }
 
-/// Parses a text with both parsers, which locates its errors.
-pub(super) fn read_with_both(text: &str) -> ParsedYaml {
-    let lines = Lines::new(text);
+/// Builds the trees of all parsable documents.
+fn build(text: &str, dialect: Dialect) -> ParsedYaml {
+    let (lines, masked) = (Lines::new(text), separators::masked(text));
     let mut read = ParsedYaml::default();
     let mut first = 1;
     let mut expanded = 0;
     while read.errors.len() < MAX_ERRORS {
-        let mut builder = Builder::new(&lines, first - 1, expanded);
-        let part = lines.start(first);
-        let outcome = builder.run(text.get(part..).unwrap_or_default());
+        let mut builder = Builder::new(&lines, dialect, first - 1, expanded);
+        let start = lines.start(first);
+        let part = text.get(start..).unwrap_or_default();
+        let outcome = match masked.as_ref().and_then(|it| it.get(start..)) {
+            Some(masked) => builder.run(masked, Some(part)),
+            None => builder.run(part, None),
+        };
         expanded = builder.expanded;
         read.errors.append(&mut builder.errors);
-        let end = match &outcome {
-            Ok(()) => text.len(),
-            Err(stop) => lines.start(stop.document),
-        };
-        let good = text.get(..end).unwrap_or_default();
-        compare_valid(good, &lines, first, builder.documents, &mut read);
+        read.documents.append(&mut builder.documents);
         let Err(stop) = outcome else { break };
         let conflicts =
             syntax_errors::conflicts(&lines, stop.document, next_document(&lines, stop.line));
@@ -160,8 +178,8 @@ pub(super) fn read_with_both(text: &str) -> ParsedYaml {
             read.errors.push(conflict.error);
         }
         match next_document(&lines, from) {
-            Some(next) => first = next,
-            None => break,
+            Some(next) if dialect == Dialect::Manifest => first = next,
+            Some(_) | None => break,
         }
     }
     read
@@ -192,13 +210,6 @@ pub fn read_value(text: &str) -> Result<serde_json::Value, String> {
 /// # Errors
 /// The position of the error, and a message with a hint.
 pub fn read_document(text: &str) -> Result<(serde_json::Value, Spans), (Position, String)> {
-    let describe = |span_error: SpanError| match span_error.hint.as_str() {
-        "" => (span_error.position, span_error.message),
-        hint => (
-            span_error.position,
-            format!("{}; {hint}", span_error.message),
-        ),
-    };
     let read = read(&decode(text.as_bytes()).map_err(describe)?);
     if let Some(span_error) = read
         .errors
@@ -217,7 +228,7 @@ pub fn read_document(text: &str) -> Result<(serde_json::Value, Spans), (Position
     }
 }
 
-pub(super) fn is_empty(document: &Node) -> bool {
+fn is_empty(document: &Node) -> bool {
     matches!(&document.content, Content::Scalar(scalar) if scalar.is_plain && scalar.text.is_empty())
 }
 
@@ -248,139 +259,6 @@ fn find_ambiguous_scalars(node: &Node, errors: &mut Vec<SpanError>) {
     }
 }
 
-/// Compares the documents from line `first` on with serde_yaml's result. Documents with errors are
-/// skipped, because after failing within one, serde_yaml panics on the rest.
-fn compare_valid(
-    text: &str,
-    lines: &Lines<'_>,
-    mut first: usize,
-    documents: Vec<Document>,
-    read: &mut ParsedYaml,
-) {
-    let from = |line: usize, end: usize| text.get(lines.start(line)..end).unwrap_or_default();
-    let mut trees = Vec::new();
-    let mut documents = documents.into_iter().peekable();
-    while let Some(document) = documents.next() {
-        if !document.has_errors {
-            trees.push(document.root);
-            continue;
-        }
-        if !trees.is_empty() {
-            let before = from(first, lines.start(document.line));
-            compare(before, first - 1, std::mem::take(&mut trees), read);
-        }
-        read.documents.push(document.root);
-        let Some(next) = documents.peek() else { return };
-        first = next.line;
-    }
-    compare(from(first, text.len()), first - 1, trees, read);
-}
-
-/// Compares the trees with serde_yaml's values and sets the type of each scalar. `text` follows
-/// `skipped` lines of the file.
-fn compare(text: &str, skipped: usize, mut trees: Vec<Node>, read: &mut ParsedYaml) {
-    if agreement::confirm(text, &mut trees) {
-        read.documents.append(&mut trees);
-        return;
-    }
-    let mut trees = trees.into_iter();
-    let mut count = 0;
-    for value in serde_yaml::Deserializer::from_str(text).map(Yaml::deserialize) {
-        let tree = trees.next();
-        count += 1;
-        match (tree, value) {
-            // Empty input is one empty document to serde_yaml and no document to saphyr-parser.
-            (None, Ok(Yaml::Null)) if count == 1 => return,
-            (Some(mut tree), Ok(value)) => match assign_types(&mut tree, &value) {
-                Ok(()) => read.documents.push(tree),
-                Err(position) => {
-                    read.errors.push(disagreement(position));
-                    return;
-                }
-            },
-            (tree, Err(error)) => {
-                // Use the byte offset, because serde_yaml also counts U+0085 and U+2028 as line
-                // breaks.
-                let before = error.location().and_then(|at| text.get(..at.index()));
-                let position = end_of(before.unwrap_or_default(), skipped);
-                read.errors.push(SpanError::new(
-                    Code::Syntax,
-                    position,
-                    format!("this is not YAML: {}", truncate(&error.to_string())),
-                    "check the indentation and quotes, and look for invisible characters",
-                ));
-                read.documents.extend(tree.into_iter().chain(trees));
-                return;
-            }
-            (None, Ok(_)) => {
-                read.errors
-                    .push(disagreement(Position::new(skipped + 1, 1)));
-                return;
-            }
-        }
-    }
-    if let Some(tree) = trees.next() {
-        read.errors.push(disagreement(tree.position));
-    }
-}
-
-fn disagreement(position: Position) -> SpanError {
-    SpanError::new(
-        Code::ParserMismatch,
-        position,
-        "YAML parsers disagree about this value",
-        "simplify it: quote strings, and write one field per line",
-    )
-}
-
-fn assign_types(node: &mut Node, value: &Yaml) -> Result<(), Position> {
-    let position = node.position;
-    let agrees = match (&mut node.content, value) {
-        (Content::Scalar(scalar), value) => {
-            let meaning = match value {
-                Yaml::Null if scalar.is_plain => ScalarType::Null,
-                Yaml::Bool(yes) if scalar.is_plain => ScalarType::Bool(*yes),
-                Yaml::Number(_) if scalar.is_plain => ScalarType::Number,
-                Yaml::String(text) if *text == scalar.text => ScalarType::Text,
-                Yaml::Null
-                | Yaml::Bool(_)
-                | Yaml::Number(_)
-                | Yaml::String(_)
-                | Yaml::Sequence(_)
-                | Yaml::Mapping(_)
-                | Yaml::Tagged(_) => return Err(position),
-            };
-            scalar.scalar_type = meaning;
-            true
-        }
-        (Content::Sequence(items), Yaml::Sequence(values)) => {
-            let same = items.len() == values.len();
-            for (item, value) in items.iter_mut().zip(values) {
-                assign_types(item, value)?;
-            }
-            same
-        }
-        (Content::Mapping(entries), Yaml::Mapping(values)) => {
-            let same = entries.len() == values.len();
-            for (entry, (key, value)) in entries.iter_mut().zip(values) {
-                if !is_key(key, &entry.key) {
-                    return Err(entry.key_range.start);
-                }
-                assign_types(&mut entry.value, value)?;
-            }
-            same
-        }
-        (Content::Sequence(_) | Content::Mapping(_), _) => false,
-    };
-    if agrees { Ok(()) } else { Err(position) }
-}
-
-/// Whether both parsers found the same key. Keys are taken as written, including `8080` and `true`.
-fn is_key(key: &Yaml, text: &str) -> bool {
-    match key {
-        Yaml::String(key) => key == text,
-        // serde_yaml would have rejected two spellings of the same number as duplicate keys.
-        Yaml::Null | Yaml::Bool(_) | Yaml::Number(_) => true,
-        Yaml::Sequence(_) | Yaml::Mapping(_) | Yaml::Tagged(_) => false,
-    }
-}
+#[cfg(test)]
+#[path = "parse_tests.rs"]
+mod tests;

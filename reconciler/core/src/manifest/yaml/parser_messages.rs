@@ -4,12 +4,8 @@
 /// A category of parser error.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum ParserErrorKind {
-    /// Nesting exceeds the parser's recursion limit.
-    TooDeep,
     /// A tab.
     Tab,
-    /// An alias to an undefined anchor.
-    UnknownAnchor,
     /// An anchor or an alias.
     Anchor,
     /// A colon where no value may follow.
@@ -24,6 +20,10 @@ pub(crate) enum ParserErrorKind {
     Quoted,
     /// An invalid flow collection.
     Bracket,
+    /// An invalid block scalar.
+    Block,
+    /// A key without a colon.
+    NoColon,
     /// A value was expected.
     NoValue,
 }
@@ -32,18 +32,26 @@ impl ParserErrorKind {
     /// The substring that identifies its message.
     fn substring(self) -> &'static str {
         match self {
-            Self::TooDeep => "recursion limit",
             Self::Tab => " tab",
-            Self::UnknownAnchor => "unknown anchor",
-            Self::Anchor => "anchor",
+            Self::Anchor => "scanning an a",
             Self::Value => "mapping values are not allowed",
             Self::Key => "expected key",
             Self::Item => "expected '-'",
-            Self::UnexpectedCharacter => "unexpected character",
+            Self::UnexpectedCharacter => "cannot start any token",
             Self::Quoted => "quoted scalar",
             Self::Bracket => "flow",
+            Self::Block => "block scalar",
+            Self::NoColon => "find expected ':'",
             Self::NoValue => "expected node content",
         }
+    }
+
+    /// Whether a parser message is about a token, at whose start the error is best reported.
+    pub(crate) fn is_in_token(info: &str) -> bool {
+        [Self::Quoted, Self::Anchor, Self::Block]
+            .iter()
+            .any(|kind| kind.matches(info))
+            && !Self::Tab.matches(info)
     }
 
     /// Whether a parser message is of this category.
@@ -54,23 +62,25 @@ impl ParserErrorKind {
 
 #[cfg(test)]
 mod tests {
-    use saphyr_parser::{Parser, StrInput};
-
+    use super::super::events::{EventKind, Failure, Parser};
     use super::ParserErrorKind::{self, *};
 
     fn error_message(text: &str) -> String {
-        let mut parser: Parser<'_, StrInput<'_>> = Parser::new_from_str(text);
-        let error = std::iter::from_fn(|| parser.next_event()).find_map(Result::err);
-        error.map_or_else(String::new, |error| error.info().to_owned())
+        let mut parser = Parser::new(text);
+        loop {
+            match parser.next_event() {
+                Ok(event) if event.kind != EventKind::StreamEnd => {}
+                Err(Failure::Syntax { message, .. }) => return message,
+                Ok(_) | Err(Failure::Character(_)) => return String::new(),
+            }
+        }
     }
 
     #[test]
     fn parser_messages_contain_the_expected_substrings() {
-        let deep = "[".repeat(300);
         let cases: &[(&str, &[ParserErrorKind])] = &[
-            (&deep, &[TooDeep]),
             ("a: |\n\t\tx\n", &[Tab]),
-            ("a: *b\n", &[UnknownAnchor, Anchor]),
+            ("a: * b\n", &[Anchor]),
             ("a: & x\n", &[Anchor]),
             ("a: b: c\n", &[Value]),
             ("a:\n    b: 1\n  c: 2\n", &[Key]),
@@ -79,6 +89,8 @@ mod tests {
             ("a: 'x\n", &[Quoted]),
             ("a: \"x\n", &[Quoted]),
             ("a: [1 2: 3\n", &[Bracket]),
+            ("a: |x\n", &[Block]),
+            ("a: 1\nb\nc: 2\n", &[NoColon]),
             ("a: [1, ,]\n", &[NoValue]),
         ];
         for (text, complaints) in cases {

@@ -61,19 +61,18 @@ pub(crate) fn explain(stopped: &ParserError<'_>) -> SpanError {
     } else {
         stopped.position
     };
-    if ParserErrorKind::TooDeep.matches(info) {
-        return too_deep(position);
-    }
     if let Some(error) = tab(lines, position, info) {
         return error;
     }
-    if ParserErrorKind::UnknownAnchor.matches(info) {
-        return unknown_anchor(stopped, position);
+    if let Some(error) = stray_mark(stopped, position) {
+        return error;
     }
     if let Some(error) = missing_space(stopped, position) {
         return error;
     }
-    if let Some(error) = unclosed_quote(stopped, position) {
+    if ParserErrorKind::Quoted.matches(info)
+        && let Some(error) = unclosed_quote(stopped, position)
+    {
         return error;
     }
     if let Some(error) = dedented(stopped, position) {
@@ -105,26 +104,64 @@ pub(crate) fn too_deep(position: Position) -> SpanError {
     SpanError::new(
         Code::TooBig,
         position,
-        format!("values are nested more than {MAX_DEPTH} deep"),
+        format!("values are nested more than {MAX_DEPTH} levels deep"),
         "look for an extra bracket or excess indentation",
     )
 }
 
-/// The error for an alias to an anchor in another document.
-pub(crate) fn earlier_anchor(range: Range, place: Option<Position>) -> SpanError {
-    let error = SpanError::at_range(
-        Code::Syntax,
-        range,
-        "the alias names an anchor of an earlier document",
-        "anchors do not cross documents: repeat the value, or define the anchor here too",
-    );
-    match place {
-        Some(place) => error.with_related(place, "the anchor is defined here"),
-        None => error,
-    }
+/// The error for a quoted string that continues to the left of its field.
+pub(crate) fn runaway_string(stopped: &ParserError<'_>) -> SpanError {
+    let info = "invalid indentation in quoted scalar";
+    explain(&ParserError { info, ..*stopped })
 }
 
-fn unknown_anchor(stopped: &ParserError<'_>, position: Position) -> SpanError {
+/// The error for a value that YAML 1.1 and 1.2 read differently.
+pub(crate) fn disagreement(position: Position) -> SpanError {
+    SpanError::new(
+        Code::ParserMismatch,
+        position,
+        "YAML parsers disagree about this value",
+        "simplify it: quote strings, and write one field per line",
+    )
+}
+
+/// The error for U+FEFF after the start of a file.
+pub(crate) fn byte_order_mark(position: Position) -> SpanError {
+    SpanError::new(
+        Code::Syntax,
+        position,
+        "this is not YAML: a byte order mark must not appear inside a document",
+        "remove the invisible character U+FEFF, which is often left by joining files",
+    )
+}
+
+/// Searches for a byte order mark at the error and in the lines above it.
+fn stray_mark(stopped: &ParserError<'_>, position: Position) -> Option<SpanError> {
+    let (lines, number) = (stopped.lines, usize::try_from(position.line).ok()?);
+    let first = number
+        .saturating_sub(MAX_LINES_ABOVE)
+        .max(stopped.document.min(number.saturating_sub(1)));
+    let start = lines.start(first.max(1));
+    let at = lines
+        .text()
+        .get(start..lines.start(number + 1))?
+        .find('\u{feff}')?;
+    Some(byte_order_mark(lines.position(start + at)))
+}
+
+/// The error for a control character or a noncharacter.
+pub(crate) fn forbidden_character(position: Position) -> SpanError {
+    SpanError::new(
+        Code::Syntax,
+        position,
+        "this is not YAML: control characters are not allowed",
+        "remove the invisible character, or write it as an escape in double quotes",
+    )
+}
+
+/// The error for an alias whose anchor is not in its document.
+pub(crate) fn unknown_anchor(stopped: &ParserError<'_>) -> SpanError {
+    let position = stopped.position;
     let lines = stopped.lines;
     let ends_name = |c: char| c.is_whitespace() || matches!(c, ',' | '[' | ']' | '{' | '}');
     let name = lines
@@ -158,13 +195,13 @@ fn unknown_anchor(stopped: &ParserError<'_>, position: Position) -> SpanError {
         !name.is_empty() && after.chars().next().is_none_or(ends_name)
     });
     match found {
-        Some(at) => {
-            let line = lines.line_of(at);
-            let column = before
-                .get(lines.start(line)..at)
-                .map_or(1, |text| text.chars().count() + 1);
-            earlier_anchor(range, Some(Position::new(line, column)))
-        }
+        Some(at) => SpanError::at_range(
+            Code::Syntax,
+            range,
+            "the alias names an anchor of an earlier document",
+            "anchors do not cross documents: repeat the value, or define the anchor here too",
+        )
+        .with_related(lines.position(at), "the anchor is defined here"),
         None => SpanError::at_range(
             Code::Syntax,
             range,
@@ -177,7 +214,9 @@ fn unknown_anchor(stopped: &ParserError<'_>, position: Position) -> SpanError {
 fn tab(lines: &Lines<'_>, position: Position, info: &str) -> Option<SpanError> {
     let line = lines.at(position);
     let blank = line.chars().take_while(|c| c.is_whitespace());
-    if !ParserErrorKind::Tab.matches(info) && !blank.clone().any(|c| c == '\t') {
+    let rest = lines.byte(position).and_then(|at| lines.text().get(at..));
+    let is_at_tab = rest.is_some_and(|it| it.starts_with('\t'));
+    if !ParserErrorKind::Tab.matches(info) && !is_at_tab && !blank.clone().any(|c| c == '\t') {
         return None;
     }
     let column = line
@@ -267,14 +306,16 @@ fn split_unspaced_path(line: &str) -> Option<(&str, &str)> {
 
 /// Searches for an under-indented field at or above the error.
 fn dedented(stopped: &ParserError<'_>, position: Position) -> Option<SpanError> {
+    let is = |kind: ParserErrorKind| kind.matches(stopped.info);
+    let mut before = stopped
+        .lines
+        .at(position)
+        .chars()
+        .take((position.column as usize).saturating_sub(1));
+    let starts_line = before.all(|it| it == ' ');
     let applies = stopped.bracket.is_none()
-        && [
-            ParserErrorKind::Key,
-            ParserErrorKind::Item,
-            ParserErrorKind::Value,
-        ]
-        .into_iter()
-        .any(|kind| kind.matches(stopped.info));
+        && (is(ParserErrorKind::Value)
+            || starts_line && (is(ParserErrorKind::Key) || is(ParserErrorKind::Item)));
     if !applies {
         return None;
     }
@@ -284,10 +325,7 @@ fn dedented(stopped: &ParserError<'_>, position: Position) -> Option<SpanError> 
 }
 
 /// Searches for an unclosed quote. The parser may report a position far after it.
-fn unclosed_quote(stopped: &ParserError<'_>, position: Position) -> Option<SpanError> {
-    if !ParserErrorKind::Quoted.matches(stopped.info) {
-        return None;
-    }
+pub(crate) fn unclosed_quote(stopped: &ParserError<'_>, position: Position) -> Option<SpanError> {
     let number = usize::try_from(position.line).ok()?;
     let (line, column, quote) = (stopped.document..=number).rev().find_map(|number| {
         let (column, quote) = open_quote(stopped.lines.get(number))?;

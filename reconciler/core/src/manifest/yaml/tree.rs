@@ -39,39 +39,57 @@ impl Range {
 
 /// One value of a document.
 #[derive(Debug, Clone, PartialEq)]
-pub(crate) struct Node {
-    pub(crate) position: Position,
+pub struct Node {
+    /// Where it starts, after its anchor and its tag.
+    pub position: Position,
     /// The exclusive end.
     pub(crate) end: Position,
     /// The outermost alias through which this value was reached.
     pub(crate) alias_range: Option<Range>,
+    /// Its tag, such as `!reset`. A valid manifest has none.
+    pub tag: Option<Box<str>>,
     /// The number of nodes in the subtree after alias expansion, including this one. A long string
     /// counts as several.
     pub(crate) size: usize,
-    pub(crate) content: Content,
+    /// The value.
+    pub content: Content,
 }
 
+/// The value of a node.
 #[derive(Debug, Clone, PartialEq)]
-pub(crate) enum Content {
+pub enum Content {
+    /// A string, a number, a boolean or null.
     Scalar(Scalar),
+    /// A list.
     Sequence(Vec<Node>),
+    /// A mapping, in the order of the file. Merged keys come last.
     Mapping(Vec<Entry>),
 }
 
 /// One key with its value.
 #[derive(Debug, Clone, PartialEq)]
-pub(crate) struct Entry {
-    pub(crate) key: String,
+pub struct Entry {
+    /// The key without its quotes.
+    pub key: String,
     pub(crate) key_range: Range,
-    pub(crate) value: Node,
+    /// The value.
+    pub value: Node,
+}
+
+impl Entry {
+    /// Where its key starts.
+    pub fn position(&self) -> Position {
+        self.key_range.start
+    }
 }
 
 /// A scalar with its spelling and its type.
 #[derive(Debug, Clone, PartialEq)]
-pub(crate) struct Scalar {
+pub struct Scalar {
     /// The text without its quotes.
-    pub(crate) text: String,
-    pub(crate) is_plain: bool,
+    pub text: String,
+    /// Whether it is neither quoted nor a block scalar.
+    pub is_plain: bool,
     pub(crate) scalar_type: ScalarType,
 }
 
@@ -127,6 +145,7 @@ impl Node {
             position,
             end: position,
             alias_range: None,
+            tag: None,
             size: *line - first + 1,
             content,
         }
@@ -164,6 +183,16 @@ impl Node {
     /// Its end at the point of use: the end of the alias, if it has one.
     pub(crate) fn last(&self) -> Position {
         self.alias_range.map_or(self.end, |alias| alias.end)
+    }
+
+    /// The number of collections around its innermost value.
+    pub(crate) fn depth(&self) -> usize {
+        let below = match &self.content {
+            Content::Scalar(_) => return 0,
+            Content::Sequence(items) => items.iter().map(Self::depth).max(),
+            Content::Mapping(entries) => entries.iter().map(|it| it.value.depth()).max(),
+        };
+        1 + below.unwrap_or(0)
     }
 
     /// Marks the whole subtree as reached through an alias.
@@ -235,6 +264,11 @@ impl Node {
 }
 
 impl Scalar {
+    /// Whether it is null or empty, without quotes.
+    pub fn is_null(&self) -> bool {
+        self.scalar_type == ScalarType::Null
+    }
+
     /// Converts to JSON.
     pub(crate) fn to_json(&self) -> Value {
         match self.scalar_type {
