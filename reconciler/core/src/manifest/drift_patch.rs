@@ -4,6 +4,7 @@ use serde_json::Value;
 use similar::TextDiff;
 
 use super::loading::commit::LoadedObject;
+use super::yaml::editor::Editor;
 
 /// Returns a unified diff that sets each value at its JSON pointer in the object's file, and the
 /// values that were skipped because the file does not have them as a plain single-line scalar.
@@ -18,23 +19,17 @@ pub fn manifest_patch(
         let is_plain = value.is_string() || value.is_number() || value.is_boolean();
         let is_explicit = object.spans.is_explicit(&pointer) && alias.is_none();
         match is_plain && is_explicit && range.start.line == range.end.line {
-            true => edits.push((range.start, range.end, value.to_string())),
+            true => edits.push((range, value.to_string(), (pointer, value))),
             false => skipped.push((pointer, value)),
         }
     }
-    // Apply the edits in reverse, so that earlier positions stay valid.
-    edits.sort();
-    let mut lines: Vec<String> = text.split_inclusive('\n').map(str::to_owned).collect();
-    let before = |place: u32| usize::try_from(place).unwrap_or(0).saturating_sub(1);
-    for (start, end, value) in edits.into_iter().rev() {
-        if let Some(line) = lines.get_mut(before(start.line)) {
-            let head = line.chars().take(before(start.column));
-            let tail = line.chars().skip(before(end.column));
-            *line = head.chain(value.chars()).chain(tail).collect();
-        }
-    }
+    let edited = Editor::new(text).splice(edits.iter().map(|it| (it.0, it.1.as_str())));
+    let Some(edited) = edited else {
+        skipped.extend(edits.into_iter().map(|it| it.2));
+        return (String::new(), skipped);
+    };
     (
-        unified_diff(&object.desired.origin.file, text, &lines.concat()),
+        unified_diff(&object.desired.origin.file, text, &edited),
         skipped,
     )
 }

@@ -1,27 +1,23 @@
 //! Sets string fields of several objects in one file, and keeps its comments and layout.
 
-use serde_json::{Value, json};
+use serde_json::json;
 
 use super::drift_patch::unified_diff;
 use super::loading::commit::LoadedObject;
 use super::overlay::amended_text;
-use super::scale::{insert, replace};
-use super::schema::normalize::to_value;
-use super::yaml::lines::Lines;
-use super::yaml::parse::read;
+use super::yaml::editor::{Editor, Placement};
 
 /// The edits to a manifest or an overlay.
 #[derive(Debug)]
 pub struct FieldEdits {
     original: String,
-    /// Without a byte order mark.
     edited: String,
 }
 
 impl FieldEdits {
     /// Starts from the content from which the objects were loaded.
     pub fn new(original: String) -> Self {
-        let edited = original.trim_start_matches('\u{feff}').to_owned();
+        let edited = original.clone();
         Self { original, edited }
     }
 
@@ -39,12 +35,7 @@ impl FieldEdits {
 
     /// The edits in the format of `git apply`; empty if there are none.
     pub fn patch(&self, file: &str) -> String {
-        let mark = self.original.strip_suffix(self.body()).unwrap_or_default();
-        unified_diff(file, &self.original, &format!("{mark}{}", self.edited))
-    }
-
-    fn body(&self) -> &str {
-        self.original.trim_start_matches('\u{feff}')
+        unified_diff(file, &self.original, &self.edited)
     }
 
     fn in_overlay(&self, object: &LoadedObject, values: &[(String, String)]) -> Option<String> {
@@ -62,8 +53,7 @@ impl FieldEdits {
     }
 
     fn in_manifest(&self, object: &LoadedObject, values: &[(String, String)]) -> Option<String> {
-        let (documents, line) = (read(self.body()).documents, object.desired.origin.line);
-        let index = documents.iter().rposition(|it| it.position.line <= line)?;
+        let index = Editor::new(&self.original).document_at(object.desired.origin.line)?;
         values
             .iter()
             .try_fold(self.edited.clone(), |text, (pointer, value)| {
@@ -72,47 +62,21 @@ impl FieldEdits {
     }
 }
 
-/// Sets a field of one document, adding it and its parent if needed, and verifies the result.
+/// Sets a field of one document, adding it and its parent if needed.
 fn set_field(text: &str, index: usize, pointer: &str, value: &str) -> Option<String> {
-    let (documents, lines) = (read(text).documents, Lines::new(text));
-    let document = documents.get(index)?;
+    let editor = Editor::new(text);
     let (parent, key) = pointer.rsplit_once('/')?;
     // The file may be JSON.
-    let is_json = text.get(lines.byte(document.position)?..)?.starts_with('{');
+    let is_json = editor.is_flow(editor.at(index, "")?);
     let spell = |word: &str| match is_json {
         true => json!(word).to_string(),
         false => word.to_owned(),
     };
-    let (scalar, mapping) = (
-        spell(value),
-        format!("{{{}: {}}}", spell(key), spell(value)),
-    );
-    let edited = match (document.at(pointer), document.at(parent)) {
-        (Some(old), _) => replace(old, &lines, &scalar),
-        (None, Some(old)) if old.as_mapping()?.is_empty() => replace(old, &lines, &mapping),
-        (None, Some(_)) => insert(document, &lines, pointer, &scalar),
-        (None, None) => insert(document, &lines, parent, &mapping),
-    }?;
-    let mut expected = values_of(text);
-    let (grandparent, name) = parent.rsplit_once('/')?;
-    let outer = expected
-        .get_mut(index)?
-        .pointer_mut(grandparent)?
-        .as_object_mut()?;
-    let inner = outer
-        .entry(name)
-        .or_insert_with(|| json!({}))
-        .as_object_mut()?;
-    inner.insert(
-        key.to_owned(),
-        values_of(&mapping).first()?.get(key)?.clone(),
-    );
-    (values_of(&edited) == expected).then_some(edited)
-}
-
-fn values_of(text: &str) -> Vec<Value> {
-    let documents = read(text).documents.into_iter();
-    Vec::from_iter(documents.map(|it| to_value(&it)))
+    let (pointer, value) = match editor.at(index, parent) {
+        Some(_) => (pointer, spell(value)),
+        None => (parent, format!("{{{}: {}}}", spell(key), spell(value))),
+    };
+    editor.set(index, pointer, &value, Placement::First)
 }
 
 #[cfg(test)]

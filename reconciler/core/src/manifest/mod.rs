@@ -70,6 +70,7 @@ pub use schema::units::{
     bytes as convert_bytes, cpus as convert_cpus, duration as convert_duration,
 };
 pub use schema::validate::{ChangeValidation, SpecViolation};
+pub use yaml::editor::{Editor, Placement};
 pub use yaml::encoding::{DecodeCause, DecodeError, decode_lossy, decode_text};
 pub use yaml::parse::{
     MAX_DEPTH, MAX_FILE_BYTES, MAX_NODES, has_manifest, read_document, read_foreign, read_value,

@@ -9,10 +9,11 @@ use crate::manifest::loading::file;
 use crate::manifest::schema::envelope::envelope_schema;
 use crate::manifest::schema::kinds::Kinds;
 use crate::manifest::schema::validate::Schema;
+use crate::manifest::yaml::editor::splice;
 use crate::manifest::yaml::encoding::encode_like;
 use crate::manifest::yaml::lines::Lines;
 use crate::manifest::yaml::parse::decode;
-use crate::manifest::yaml::tree::Position;
+use crate::manifest::yaml::tree::{Position, Range};
 
 /// Maximum number of times that a file is revalidated. One error can mask another.
 const MAX_PASSES: usize = 400;
@@ -215,44 +216,21 @@ fn is_certain(fault: &Fault) -> bool {
 /// Applies the replacements of these diagnostics. Returns `None` if two overlap or one is out of
 /// range.
 fn apply_replacements(bytes: &[u8], faults: &[&Fault]) -> Option<Vec<u8>> {
-    let text = &*decode(bytes).ok()?;
-    let lines = Lines::new(text);
-    let mut parts = Vec::new();
-    for replacement in faults.iter().filter_map(|fault| fault.replacement.as_ref()) {
-        let (start, end) = range(&lines, replacement)?;
-        parts.push((start, end, replacement.text.as_str()));
-    }
-    parts.sort_unstable();
-    parts.dedup();
-    let ends = line_ending(text);
-    let mut written = String::new();
-    let mut at = 0;
-    for (start, end, new) in parts {
-        written.push_str(text.get(at..start)?);
-        written.push_str(&new.replace('\n', ends));
-        at = end;
-    }
-    written.push_str(text.get(at..)?);
+    let replacements = faults.iter().filter_map(|fault| fault.replacement.as_ref());
+    let edits = replacements.map(|it| (range(it), it.text.as_str()));
+    let written = splice(&Lines::new(&decode(bytes).ok()?), edits)?;
     (!faults.is_empty()).then(|| encode_like(bytes, &written))
 }
 
-fn range(lines: &Lines<'_>, replacement: &Replacement) -> Option<(usize, usize)> {
-    let start = lines.byte(Position {
-        line: replacement.line,
-        column: replacement.column,
-    })?;
-    let end = lines.byte(Position {
-        line: replacement.end_line,
-        column: replacement.end_column,
-    })?;
-    (start <= end).then_some((start, end))
-}
-
-/// Detects the line ending of a file.
-fn line_ending(text: &str) -> &'static str {
-    match text.find(['\n', '\r']).and_then(|at| text.get(at..)) {
-        Some(rest) if rest.starts_with("\r\n") => "\r\n",
-        Some(rest) if rest.starts_with('\r') => "\r",
-        Some(_) | None => "\n",
+fn range(replacement: &Replacement) -> Range {
+    Range {
+        start: Position {
+            line: replacement.line,
+            column: replacement.column,
+        },
+        end: Position {
+            line: replacement.end_line,
+            column: replacement.end_column,
+        },
     }
 }

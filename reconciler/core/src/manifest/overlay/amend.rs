@@ -7,14 +7,12 @@ use std::collections::BTreeSet;
 
 use serde_json::{Value, json};
 
-use super::declaration::items;
 use super::variables::VARIABLE_PREFIX;
 use crate::manifest::drift_patch::unified_diff;
 use crate::manifest::loading::commit::LoadedObject;
 use crate::manifest::pointer;
-use crate::manifest::yaml::lines::Lines;
-use crate::manifest::yaml::parse::{read, read_value};
-use crate::manifest::yaml::tree::{Node, Position};
+use crate::manifest::yaml::editor::Editor;
+use crate::manifest::yaml::parse::read_value;
 
 /// A patch type, `merge` or `json`, and its body.
 type Change = (&'static str, Value);
@@ -58,7 +56,7 @@ pub(crate) fn amended_text(
         if body.to_string().contains(VARIABLE_PREFIX) {
             return None;
         }
-        new.push([
+        new.push(vec![
             format!("target: {}", flow(&target)),
             format!("{patch_type}: {}", flow(&body)),
         ]);
@@ -66,7 +64,7 @@ pub(crate) fn amended_text(
             .as_array_mut()?
             .push(json!({"target": target, patch_type: body}));
     }
-    let after = with_patches(text, &new)?;
+    let after = Editor::new(text).push(0, "/spec/patches", &new)?;
     (read_value(&after).ok()? == wanted).then_some(after)
 }
 
@@ -143,63 +141,4 @@ fn flow(value: &Value) -> String {
         Value::Array(all) => format!("[{}]", Vec::from_iter(all.iter().map(flow)).join(", ")),
         Value::Null | Value::Bool(_) | Value::Number(_) | Value::String(_) => value.to_string(),
     }
-}
-
-/// Appends patches of two fields each to an overlay's text, in flow style if the overlay uses it.
-fn with_patches(text: &str, new: &[[String; 2]]) -> Option<String> {
-    let (documents, lines) = (read(text).documents, Lines::new(text));
-    let document = documents.first()?;
-    let spec = document.at("/spec")?;
-    let own = spec.at("/patches");
-    let start = lines.byte(own.unwrap_or(spec).position)?;
-    let all = Vec::from_iter(new.iter().map(|it| format!("{{{}}}", it.join(", ")))).join(", ");
-    let (at, more) = match (text.get(start..)?.chars().next()?, items(own).last()) {
-        ('[', Some(last)) => (lines.byte(last.last())?, format!(", {all}")),
-        ('[', None) => (start + 1, all),
-        ('{', None) => (start + 1, format!("patches: [{all}], ")),
-        _ => block_insertion(document, &lines, new)?,
-    };
-    let (before, after) = text.split_at_checked(at)?;
-    Some([before, more.as_str(), after].concat())
-}
-
-/// The byte offset and the lines for appending patches to a block-style overlay.
-fn block_insertion(
-    document: &Node,
-    lines: &Lines<'_>,
-    new: &[[String; 2]],
-) -> Option<(usize, String)> {
-    let number = |at: Position| usize::try_from(at.line).unwrap_or_default();
-    let indent = |line: &str| line.len() - line.trim_start().len();
-    let spec = document.at("/spec")?;
-    let (own, fields) = (spec.get("patches"), spec.as_mapping()?);
-    let key = own.or(fields.last())?.key_range.start;
-    let depth = indent(lines.at(key));
-    let keys = fields.iter().chain(document.as_mapping()?);
-    let next = keys
-        .map(|it| it.key_range.start)
-        .filter(|it| *it > key)
-        .min();
-    let below = number(key)..next.map_or(lines.count() + 1, number);
-    // Trailing comments belong to the next key.
-    let last = below.clone().rfind(|it| {
-        let line = lines.get(*it);
-        !line.trim().is_empty() && (indent(line) > depth || !line.trim().starts_with('#'))
-    });
-    let at = lines.start(last? + 1);
-    let mut more = String::new();
-    if !lines.text().get(..at)?.ends_with('\n') {
-        more.push('\n');
-    }
-    let dash = if own.is_some() {
-        let mut below = below.map(|it| lines.get(it));
-        indent(below.find(|line| line.trim_start().starts_with('-'))?)
-    } else {
-        more.push_str(&format!("{:depth$}patches:\n", ""));
-        depth + 2
-    };
-    for [target, change] in new {
-        more.push_str(&format!("{0:dash$}- {target}\n{0:dash$}  {change}\n", ""));
-    }
-    Some((at, more))
 }

@@ -3,6 +3,7 @@
 
 pub(crate) mod ambiguous_scalars;
 mod builder;
+pub(crate) mod editor;
 pub(crate) mod encoding;
 mod events;
 mod extent;
