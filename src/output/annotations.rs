@@ -3,6 +3,7 @@
 use kelson_model::code::{Area, Code};
 use kelson_model::report::Validation;
 use kelson_model::source::{Fault, Related};
+use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use serde_json::{Value, json};
 
 use super::escape::sanitize_lines;
@@ -129,15 +130,13 @@ pub(super) fn message(text: &str) -> Value {
 
 /// A path as a URI reference.
 fn artifact(file: &str) -> Value {
-    let mut uri = String::new();
-    for byte in file.bytes() {
-        match byte {
-            b'a'..=b'z' | b'A'..=b'Z' | b'0'..=b'9' | b'-' | b'.' | b'_' | b'~' | b'/' => {
-                uri.push(char::from(byte));
-            }
-            other => uri.push_str(&format!("%{other:02X}")),
-        }
-    }
+    const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC
+        .remove(b'-')
+        .remove(b'.')
+        .remove(b'_')
+        .remove(b'~')
+        .remove(b'/');
+    let uri = utf8_percent_encode(file, ESCAPED).to_string();
     json!({"uri": uri, "uriBaseId": "%SRCROOT%"})
 }
 

@@ -1,5 +1,8 @@
 //! Names, quantities, durations and shell words.
 
+use base64::Engine as _;
+use base64::alphabet::STANDARD;
+use base64::engine::general_purpose::{GeneralPurpose, NO_PAD};
 use kelson_model::interpolation::{InterpolationToken, tokenize};
 
 pub(crate) const MI: u64 = 1 << 20;
@@ -150,14 +153,9 @@ pub(crate) fn words(text: &str) -> Option<Vec<String>> {
 
 /// Quotes a word for a shell, if it needs that.
 pub(crate) fn quote(word: &str) -> String {
-    if !word.is_empty()
-        && word
-            .chars()
-            .all(|it| is_identifier(it) || "-./:=@,+%".contains(it))
-    {
-        return word.to_owned();
-    }
-    format!("'{}'", word.replace('\'', r"'\''"))
+    let quoted = shlex::Quoter::new().allow_nul(true).quote(word);
+    // With NUL allowed, it cannot fail.
+    quoted.unwrap_or_default().into_owned()
 }
 
 /// Expands a Kelson template. `None` if a variable has no value.
@@ -175,17 +173,11 @@ pub(crate) fn constant(template: &str) -> Option<String> {
     expand(template, |_| None)
 }
 
-/// Decodes base64, ignoring white space.
+/// Decodes base64, ignoring white space and padding.
 pub(crate) fn base64(text: &str) -> Option<Vec<u8>> {
-    const DIGITS: &str = "ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789+/";
-    let (mut bytes, mut buffer, mut bits) = (Vec::new(), 0, 0);
-    for letter in text.chars().filter(|it| !it.is_whitespace() && *it != '=') {
-        buffer = ((buffer << 6) | DIGITS.find(letter)?) & 0xffff;
-        bits += 6;
-        if bits >= 8 {
-            bits -= 8;
-            bytes.push((buffer >> bits) as u8);
-        }
-    }
-    Some(bytes)
+    const LENIENT: GeneralPurpose =
+        GeneralPurpose::new(&STANDARD, NO_PAD.with_decode_allow_trailing_bits(true));
+    LENIENT
+        .decode(text.replace(|it: char| it.is_whitespace() || it == '=', ""))
+        .ok()
 }

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use kelson_model::secret::SecretName;
 use kelson_trust::{Plaintext, Secret};
+use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 
 use crate::error::{Cause, Error};
 use crate::format::{Generator, SecretSpec};
@@ -12,6 +13,12 @@ use crate::options::fill;
 
 const CERTIFICATE_BEGIN: &str = "-----BEGIN CERTIFICATE-----";
 const CERTIFICATE_END: &str = "-----END CERTIFICATE-----";
+/// All but the unreserved characters of a URL.
+const URL_ESCAPED: &AsciiSet = &NON_ALPHANUMERIC
+    .remove(b'-')
+    .remove(b'.')
+    .remove(b'_')
+    .remove(b'~');
 const BCRYPT_COST: u32 = 10;
 
 /// Decrypted secrets.
@@ -80,7 +87,7 @@ impl DerivedSecret {
                 let missing = || failed(format!("{name} has no certificate in PEM"));
                 text.push_str(certificate_in(value).ok_or_else(missing)?);
             } else if word.is_some_and(|it| it.contains("://")) {
-                text.extend(value.bytes().map(percent_encoded));
+                text.extend(utf8_percent_encode(value, URL_ESCAPED));
             } else {
                 text.push_str(value);
             }
@@ -103,13 +110,6 @@ fn bcrypt_hash(text: &str) -> anyhow::Result<String> {
 fn certificate_in(pem: &str) -> Option<&str> {
     let from = pem.get(pem.find(CERTIFICATE_BEGIN)?..)?;
     from.get(..from.find(CERTIFICATE_END)? + CERTIFICATE_END.len())
-}
-
-fn percent_encoded(byte: u8) -> String {
-    match byte.is_ascii_alphanumeric() || b"-._~".contains(&byte) {
-        true => char::from(byte).to_string(),
-        false => format!("%{byte:02X}"),
-    }
 }
 
 impl Instance {

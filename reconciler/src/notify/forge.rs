@@ -10,6 +10,7 @@ use kelson_model::history::{Happening, Outcome};
 use kelson_model::id::Revision;
 use kelson_reconciler_core::template::fill;
 use kelson_trust::{Fetcher, OutboundRequest, Secret};
+use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use serde_json::{Value, json};
 
 use super::delivery_error::DeliveryError::{self, Permanent, Transient};
@@ -358,9 +359,10 @@ pub(super) fn id_at(answer: &Value, pointer: &str) -> Result<i64, DeliveryError>
 
 /// Percent-encodes a URL component.
 fn percent_encode(text: &str) -> String {
-    let percent_encode = |byte: u8| match byte.is_ascii_alphanumeric() || b"-._~".contains(&byte) {
-        true => char::from(byte).to_string(),
-        false => format!("%{byte:02X}"),
-    };
-    text.bytes().map(percent_encode).collect()
+    const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC
+        .remove(b'-')
+        .remove(b'.')
+        .remove(b'_')
+        .remove(b'~');
+    utf8_percent_encode(text, ESCAPED).to_string()
 }

@@ -214,12 +214,8 @@ pub(super) fn commit_location(revision: &Revision) -> String {
 /// Makes a path safe to paste into a shell.
 fn quoted(path: &Path) -> String {
     let text = path.display().to_string();
-    let plain = |byte: u8| byte.is_ascii_alphanumeric() || b"/._-+:@,".contains(&byte);
-    if text.bytes().all(plain) {
-        text
-    } else {
-        format!("'{}'", text.replace('\'', r"'\''"))
-    }
+    // Only a NUL cannot be quoted, and no path has one.
+    shlex::try_quote(&text).unwrap_or_default().into_owned()
 }
 
 #[cfg(test)]
@@ -241,7 +237,7 @@ mod tests {
         assert!(
             spaced
                 .to_string()
-                .ends_with(r"safe.directory '/srv/it'\''s here'"),
+                .ends_with(r#"safe.directory "/srv/it's here""#),
             "{spaced}"
         );
     }

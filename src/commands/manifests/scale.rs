@@ -228,11 +228,8 @@ impl Edit<'_> {
 
 /// A path as a shell argument.
 fn quoted(path: &str) -> String {
-    match path
-        .chars()
-        .all(|c| c.is_alphanumeric() || "/._-".contains(c))
-    {
-        true => path.to_owned(),
-        false => format!("'{}'", sanitize(path).replace('\'', r"'\''")),
-    }
+    // Only a NUL cannot be quoted, and no path has one.
+    shlex::try_quote(&sanitize(path))
+        .unwrap_or_default()
+        .into_owned()
 }

@@ -310,6 +310,7 @@ pub(crate) const PURE: &[&str] = &[
     "similar",
     "siphasher",
     "stacker",
+    "strsim",
     "thiserror",
     "yaml_serde",
 ];

@@ -41,28 +41,10 @@ fn max_edits(length: usize) -> usize {
 /// The edit distance, counting insertions, deletions, substitutions and adjacent transpositions.
 /// Returns `usize::MAX` for strings of more than 64 characters.
 fn distance(a: &str, b: &str) -> usize {
-    let (a, b): (Vec<char>, Vec<char>) = (a.chars().collect(), b.chars().collect());
-    if a.len() > 64 || b.len() > 64 {
-        return usize::MAX;
+    match a.chars().count().max(b.chars().count()) {
+        ..=64 => strsim::osa_distance(a, b),
+        _ => usize::MAX,
     }
-    let mut before: Vec<usize> = Vec::new();
-    let mut previous: Vec<usize> = (0..=b.len()).collect();
-    for (i, from) in a.iter().enumerate() {
-        let mut row = vec![i + 1];
-        for (j, to) in b.iter().enumerate() {
-            let at = |row: &[usize], k: usize| row.get(k).copied().unwrap_or(usize::MAX / 2);
-            let change = at(&previous, j) + usize::from(from != to);
-            let mut best = change.min(at(&previous, j + 1) + 1).min(at(&row, j) + 1);
-            let is_swap = i > 0 && j > 0 && a.get(i - 1) == Some(to) && b.get(j - 1) == Some(from);
-            if is_swap {
-                best = best.min(at(&before, j - 1) + 1);
-            }
-            row.push(best);
-        }
-        before = previous;
-        previous = row;
-    }
-    previous.last().copied().unwrap_or(0)
 }
 
 #[cfg(test)]
