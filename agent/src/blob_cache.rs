@@ -6,12 +6,13 @@ use std::io::{Read, Seek};
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 use std::time::{Duration, SystemTime};
 
 use kelson_model::id::{Digest, Digester};
 use kelson_proto::v1::kernel_client::KernelClient;
 use kelson_proto::v1::{BlobChunk, BlobRequest};
+use parking_lot::Mutex;
 use tokio::io::AsyncWriteExt;
 use tokio::sync::Semaphore;
 use tokio::time::{Instant, timeout};
@@ -139,8 +140,7 @@ impl BlobCache {
     }
 
     fn digest_lock(&self, digest: &Digest) -> Arc<tokio::sync::Mutex<()>> {
-        let digest_locks = self.inner.digest_locks.lock();
-        let mut digest_locks = digest_locks.unwrap_or_else(PoisonError::into_inner);
+        let mut digest_locks = self.inner.digest_locks.lock();
         if let Some(digest_lock) = digest_locks.get(digest).and_then(Weak::upgrade) {
             return digest_lock;
         }

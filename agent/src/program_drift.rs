@@ -7,13 +7,14 @@ use std::fs;
 use std::io::Read as _;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, OnceLock, PoisonError};
+use std::sync::{Arc, OnceLock};
 
 use kelson_agent_core::{FileContent, StepPlan};
 use kelson_model::drift::PROGRAM_PREFIX;
 use kelson_model::id::{Digest, Digester};
 use kelson_model::text;
 use kelson_shim::spec::Program;
+use parking_lot::Mutex;
 use rustix::fs::{Access, Mode, OFlags, access, open};
 use serde_json::Value;
 
@@ -41,7 +42,7 @@ struct CachedDigest(Mutex<Option<(FileStamp, Digest)>>);
 impl CachedDigest {
     /// Returns the digest, reading the file only if it has changed.
     fn digest(&self, file: &Path) -> Option<Digest> {
-        let mut read = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut read = self.0.lock();
         let now = stamp(file)?;
         if read.as_ref().is_none_or(|(then, _)| *then != now) {
             *read = Some((now, digest_of(file)?));
@@ -76,7 +77,7 @@ impl ProgramDigests {
 
     fn digest(&self, path: &Path) -> Option<Digest> {
         let file = fs::canonicalize(path).ok()?;
-        let mut all = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut all = self.0.lock();
         if all.len() > MAX_PROGRAMS {
             all.clear();
         }

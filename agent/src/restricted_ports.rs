@@ -8,7 +8,6 @@ use std::collections::BTreeMap;
 use std::io;
 use std::net::IpAddr;
 use std::path::PathBuf;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use kelson_agent_core::TaskOrder;
@@ -17,6 +16,7 @@ use kelson_agent_proxy::{await_restricted_ports, save_restricted_ports};
 use kelson_model::capability::Capability;
 use kelson_model::id::TaskId;
 use kelson_model::template::{Protocol, Publish};
+use parking_lot::{Mutex, MutexGuard};
 use rustix::process::geteuid;
 use tokio::time::timeout;
 
@@ -67,7 +67,7 @@ impl RestrictedPorts {
     }
 
     fn tasks(&self) -> MutexGuard<'_, BTreeMap<TaskId, Entry>> {
-        self.tasks.lock().unwrap_or_else(PoisonError::into_inner)
+        self.tasks.lock()
     }
 
     /// Whether a restricted port of a task is open to other hosts. `is_routed` tells whether the

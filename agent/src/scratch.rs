@@ -7,11 +7,11 @@ use std::fs::{self, Permissions};
 use std::io::{self, ErrorKind};
 use std::os::unix::fs::{DirBuilderExt, PermissionsExt, symlink};
 use std::path::PathBuf;
-use std::sync::{Mutex, PoisonError};
 
 use kelson_agent_core::TaskOrder;
 use kelson_model::id::{Digest, TaskId};
 use kelson_shim::record::SCRATCH;
+use parking_lot::Mutex;
 
 use crate::layout::Layout;
 
@@ -25,7 +25,7 @@ pub(crate) fn acquire(layout: &Layout, order: &TaskOrder, name: &str) -> io::Res
     if name.is_empty() || name.starts_with('.') || name.contains('/') {
         return Err(ErrorKind::InvalidFilename.into());
     }
-    let _lock = LOCK.lock().unwrap_or_else(PoisonError::into_inner);
+    let _lock = LOCK.lock();
     let task = order.task.to_string();
     let key = order.group().map_or(task.clone(), |it| {
         Digest::of(it.as_bytes()).hex().to_owned()
@@ -66,7 +66,7 @@ pub(crate) fn release(layout: &Layout, task: TaskId) {
         }
         Ok(()) | Err(_) => {}
     };
-    let lock = LOCK.lock().unwrap_or_else(PoisonError::into_inner);
+    let lock = LOCK.lock();
     report(fs::remove_dir(holders.join(task.to_string())));
     if fs::read_dir(&holders).is_ok_and(|mut it| it.next().is_none()) {
         // A full disk may have no space for the new name.

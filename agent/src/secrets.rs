@@ -6,7 +6,7 @@
 //! *Guarantees:* no value is written to disk or included in an error.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use kelson_agent_core::TaskOrder;
@@ -15,6 +15,7 @@ use kelson_model::secret::SecretName;
 use kelson_proto::v1::SecretRequest;
 use kelson_proto::v1::secrets_client::SecretsClient;
 use kelson_trust::{AgeKey, Plaintext};
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::Semaphore;
 use tokio::time::{Instant, sleep, timeout};
 use tonic::Code;
@@ -52,11 +53,11 @@ impl Secrets {
     }
 
     fn staged(&self) -> MutexGuard<'_, BTreeMap<TaskId, SecretBundle>> {
-        self.staged.lock().unwrap_or_else(PoisonError::into_inner)
+        self.staged.lock()
     }
 
     fn namespace_limit(&self, namespace: &str) -> Arc<Semaphore> {
-        let mut all = self.fetches.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut all = self.fetches.lock();
         all.retain(|_, fetches| fetches.strong_count() > 0);
         let known = all.get(namespace).and_then(Weak::upgrade);
         let fetches = known.unwrap_or_else(|| Arc::new(Semaphore::new(MAX_FETCHES_PER_NAMESPACE)));

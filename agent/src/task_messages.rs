@@ -12,12 +12,13 @@ use std::fs;
 use std::os::unix::ffi::OsStrExt;
 use std::os::unix::fs::{DirBuilderExt, PermissionsExt};
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use kelson_agent_core::{Mailbox, SOCKET_NAME, TaskOrder};
 use kelson_model::id::TaskId;
 use kelson_proto::v1;
+use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
@@ -85,10 +86,6 @@ pub(crate) struct TaskMessages {
     channels: BTreeMap<TaskId, (Arc<TaskChannel>, JoinSet<()>)>,
     /// Tasks that may have something to send to the kernel.
     unsent: BTreeSet<TaskId>,
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 /// A socket in a directory of its own is open to any user for whom that is mounted. The directory
@@ -200,7 +197,7 @@ impl TaskMessages {
     /// Drops a closed channel once the kernel has acknowledged all its messages.
     fn remove_if_flushed(&mut self, task: TaskId) {
         let is_done = |(channel, listening): &(Arc<TaskChannel>, JoinSet<()>)| {
-            listening.is_empty() && lock(&channel.mailbox).is_flushed()
+            listening.is_empty() && channel.mailbox.lock().is_flushed()
         };
         if self.channels.get(&task).is_some_and(is_done) {
             self.channels.remove(&task);
@@ -226,7 +223,7 @@ impl TaskMessages {
             while values.changed().await.is_ok() {
                 drop(
                     changes
-                        .wait_for(|()| lock(&channel.mailbox).is_flushed())
+                        .wait_for(|()| channel.mailbox.lock().is_flushed())
                         .await,
                 );
                 let (body, channel, notices) = (
@@ -260,7 +257,7 @@ impl TaskMessages {
     /// Marks everything unacknowledged for resending in a new session.
     pub(crate) fn resend(&mut self) {
         for (task, (channel, _)) in &self.channels {
-            lock(&channel.mailbox).resend();
+            channel.mailbox.lock().resend();
             self.unsent.insert(*task);
         }
     }
@@ -272,7 +269,7 @@ impl TaskMessages {
             && let Some(task) = self.unsent.pop_first()
         {
             let channel = self.channels.get(&task).map(|(channel, _)| channel);
-            let outgoing = channel.and_then(|channel| lock(&channel.mailbox).take_unsent());
+            let outgoing = channel.and_then(|channel| channel.mailbox.lock().take_unsent());
             tasks.extend(outgoing.map(|outgoing| {
                 bytes += outgoing.messages.iter().map(String::len).sum::<usize>();
                 v1::TaskWords {
@@ -292,7 +289,7 @@ impl TaskMessages {
         for ack in acks.acks {
             let task = TaskId(ack.task);
             if let Some((channel, _)) = self.channels.get(&task) {
-                lock(&channel.mailbox).acknowledge(ack.said, ack.again);
+                channel.mailbox.lock().acknowledge(ack.said, ack.again);
                 channel.changed.send_replace(());
                 self.unsent.insert(task);
             }
@@ -305,7 +302,10 @@ impl TaskMessages {
         for incoming in incoming {
             let task = TaskId(incoming.task);
             if let Some((channel, _)) = self.channels.get(&task) {
-                lock(&channel.mailbox).deliver(incoming.first, incoming.messages);
+                channel
+                    .mailbox
+                    .lock()
+                    .deliver(incoming.first, incoming.messages);
                 channel.changed.send_replace(());
                 self.unsent.insert(task);
             }
@@ -315,13 +315,13 @@ impl TaskMessages {
     /// Whether the kernel has acknowledged all messages of one task.
     pub(crate) fn is_task_flushed(&self, task: TaskId) -> bool {
         let channel = self.channels.get(&task);
-        channel.is_none_or(|(channel, _)| lock(&channel.mailbox).is_flushed())
+        channel.is_none_or(|(channel, _)| channel.mailbox.lock().is_flushed())
     }
 
     /// Whether the kernel has acknowledged all messages of all tasks.
     pub(crate) fn is_flushed(&self) -> bool {
         let mut channels = self.channels.values();
-        channels.all(|(channel, _)| lock(&channel.mailbox).is_flushed())
+        channels.all(|(channel, _)| channel.mailbox.lock().is_flushed())
     }
 }
 
@@ -343,8 +343,8 @@ impl TaskChannel {
 
     /// Saves a task's message to disk, then queues it; `None` if the mailbox is full. Blocks.
     fn enqueue(&self, number: Option<u64>, body: &Value) -> Result<Option<u64>, String> {
-        let _guard = lock(&self.write_lock);
-        let mut after = lock(&self.mailbox).clone();
+        let _guard = self.write_lock.lock();
+        let mut after = self.mailbox.lock().clone();
         if !after.has_capacity() {
             return Ok(None);
         }
@@ -358,7 +358,7 @@ impl TaskChannel {
         let written = replace_record(&self.directory, &record_name(self.task), &record);
         written.map_err(|error| format!("cannot store the message: {error}"))?;
         // Acknowledgements that arrived meanwhile do not change the number.
-        let kept = lock(&self.mailbox).send(number, body);
+        let kept = self.mailbox.lock().send(number, body);
         kept.map_err(|error| error.to_string())?;
         Ok(Some(sequence))
     }
@@ -411,7 +411,7 @@ async fn write_lines(
 ) {
     let mut newest = 0;
     loop {
-        let incoming = lock(&channel.mailbox).inbox_after(newest);
+        let incoming = channel.mailbox.lock().inbox_after(newest);
         let mut lines = String::new();
         for (number, body) in incoming {
             lines.push_str(&format!("{{\"seq\":{number},\"body\":{body}}}\n"));
@@ -473,7 +473,7 @@ async fn handle_line(
     let line = serde_json::from_slice::<Line>(line);
     let Line { seq, body, ack } = line.map_err(|error| format!("invalid message: {error}"))?;
     if let Some(ack) = ack {
-        lock(&channel.mailbox).consume(ack);
+        channel.mailbox.lock().consume(ack);
     }
     let sequence = match body {
         Some(body) => Some(enqueue(seq, body, channel).await?),

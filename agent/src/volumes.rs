@@ -16,13 +16,13 @@ use std::io::ErrorKind;
 use std::os::unix::fs::{DirBuilderExt, symlink};
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use kelson_agent_core::{PlannedVolume, VolumeOrder};
 use kelson_model::id::VolumeId;
 use kelson_model::quantity::Bytes;
 use kelson_model::volume::VolumeLabel;
 use kelson_shim::disk_usage::measure;
+use parking_lot::{Mutex, MutexGuard};
 use serde::{Deserialize, Serialize};
 
 use self::incoming::{INCOMING_PREFIX, is_abandoned};
@@ -159,10 +159,7 @@ impl Volumes {
 
     /// Creates or grows a volume, and then writes its label.
     fn commit(&self, label: &VolumeLabel) -> std::io::Result<()> {
-        let _turn = self
-            .labelling
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner);
+        let _turn = self.labelling.lock();
         let volume_path = self.volume_path(label.id);
         if label.is_enforced {
             LoopDisk::of(&volume_path).ensure(label.size)?;
@@ -321,9 +318,7 @@ impl Volumes {
     }
 
     fn suspended(&self) -> MutexGuard<'_, BTreeMap<VolumeId, Bytes>> {
-        self.suspended
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
+        self.suspended.lock()
     }
 
     /// The directory that a task sees.

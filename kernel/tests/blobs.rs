@@ -4,7 +4,7 @@
 
 use crate::support;
 
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 
 use kelson_model::id::Digest;
@@ -12,6 +12,7 @@ use kelson_model::object::ObjectKey;
 use kelson_proto::v1;
 use kelson_proto::v1::kernel_client::KernelClient;
 use kelson_scheduler_api::SchedulerHost;
+use parking_lot::Mutex;
 use serde_json::json;
 
 use self::support::NoHost;
@@ -105,15 +106,15 @@ async fn a_framework_is_in_force_although_the_leader_dies_right_after_its_commit
     let start = Start {
         host: Arc::new(move || {
             let host = Arc::new(Talker::default());
-            made.lock().unwrap().push(Arc::clone(&host));
+            made.lock().push(Arc::clone(&host));
             host as Arc<dyn SchedulerHost>
         }),
         ..start()
     };
     let mut peers = Vec::from(start.trio().await);
     let loaded_by = |digest: &Digest| {
-        let hosts = hosts.lock().unwrap();
-        let loaded = |host: &&Arc<Talker>| host.loaded.lock().unwrap().contains(digest);
+        let hosts = hosts.lock();
+        let loaded = |host: &&Arc<Talker>| host.loaded.lock().contains(digest);
         hosts.iter().filter(loaded).count()
     };
     // Those who follow load a component too, long before one of them leads.
@@ -127,7 +128,7 @@ async fn a_framework_is_in_force_although_the_leader_dies_right_after_its_commit
     accept(kernel, vec![fish, birds]).await;
     let digest = Digest::of(b"describe Bird 10");
     peers.remove(first).stop().await;
-    hosts.lock().unwrap().remove(first);
+    hosts.lock().remove(first);
     let second = leader(&peers).await;
     let key = ObjectKey::new("Framework", "data".parse().unwrap(), "birds");
     until("in force", async || {

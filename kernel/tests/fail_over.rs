@@ -4,9 +4,9 @@
 
 use crate::support;
 
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::sync::mpsc::channel;
-use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use kelson_kernel::Kernel;
@@ -15,6 +15,7 @@ use kelson_model::id::AgentId;
 use kelson_model::object::ObjectKey;
 use kelson_proto::v1;
 use kelson_scheduler_api::{SchedulerHost, SeatId};
+use parking_lot::Mutex;
 use serde_json::json;
 
 use support::session::{Session, attach};
@@ -29,12 +30,12 @@ async fn trio() -> (Vec<Peer>, Vec<Arc<Talker>>) {
         lease: Duration::from_secs(2),
         host: Arc::new(move || {
             let host = Arc::new(Talker::default());
-            made.lock().unwrap().push(Arc::clone(&host));
+            made.lock().push(Arc::clone(&host));
             host as Arc<dyn SchedulerHost>
         }),
     };
     let peers = Vec::from(start.trio().await);
-    let hosts = hosts.lock().unwrap().clone();
+    let hosts = hosts.lock().clone();
     (peers, hosts)
 }
 
@@ -46,7 +47,7 @@ async fn a_component_that_is_not_compiled_yet_holds_up_nothing_but_its_own_frame
     let mut compiling = Vec::new();
     for host in hosts {
         let (let_go, hanging) = channel::<()>();
-        *host.hanging.lock().unwrap() = Some(hanging);
+        *host.hanging.lock() = Some(hanging);
         compiling.push(let_go);
     }
     let objects = vec![
@@ -140,7 +141,7 @@ async fn a_new_leader_asks_only_whom_something_is_new_to_and_shows_that_alone() 
         let key = ObjectKey::new("Bird", namespace.parse().unwrap(), name);
         state.objects[&key].workload.unwrap()
     };
-    let turns = hosts[at].turns.lock().unwrap().clone();
+    let turns = hosts[at].turns.lock().clone();
     assert_eq!(
         turns,
         [

@@ -6,9 +6,9 @@ use crate::support;
 
 use std::collections::BTreeSet;
 use std::path::Path;
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::sync::mpsc::channel;
-use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use kelson_kernel::{Kernel, KernelConfig, MemberIdentity, leader, run_component_loader};
@@ -21,6 +21,7 @@ use kelson_proto::v1::{WatchBatch, WatchRequest};
 use kelson_scheduler_api::COMPILE_TIMEOUT;
 use kelson_state::record::Framework;
 use kelson_state::report::object_status;
+use parking_lot::Mutex;
 use serde_json::{Value, json};
 use tonic::Streaming;
 
@@ -147,7 +148,7 @@ async fn a_component_that_no_framework_uses_any_more_is_let_go_of() {
     let gone = tokio::time::timeout(Duration::from_secs(60), gone).await;
     assert!(gone.unwrap().is_ok());
     let new = Digest::of(new.as_bytes());
-    assert_eq!(*host.loaded.lock().unwrap(), BTreeSet::from([new]));
+    assert_eq!(*host.loaded.lock(), BTreeSet::from([new]));
 }
 
 /// The health in the next row of a Framework that a watch tells, and the token behind it.

@@ -2,9 +2,10 @@
 
 use std::io::{IsTerminal as _, Write as _, stderr};
 use std::sync::mpsc::{self, RecvTimeoutError};
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
+
+use parking_lot::{Mutex, MutexGuard};
 
 use super::escape::sanitize;
 
@@ -18,7 +19,7 @@ const ERASE: &str = "\r\x1b[K";
 static IS_DRAWN: Mutex<Option<bool>> = Mutex::new(None);
 
 fn lock() -> MutexGuard<'static, Option<bool>> {
-    IS_DRAWN.lock().unwrap_or_else(PoisonError::into_inner)
+    IS_DRAWN.lock()
 }
 
 /// Shows progress until it is dropped. It has a thread, because many operations block.

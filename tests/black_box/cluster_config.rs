@@ -3,12 +3,13 @@
 use std::fs;
 use std::io::Write as _;
 use std::net::TcpStream;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
 use anyhow::Result;
 use kelson_model::code::Code;
 use kelson_testkit::containers::{self, ImageBuilder, MockServer, Registry, Response};
 use kelson_testkit::{Cli, Look, Members, PortRange, TestRepo, wait_for};
+use parking_lot::Mutex;
 
 use crate::cluster::{Cluster, DEADLINE};
 
@@ -64,7 +65,7 @@ fn entries_survive_a_new_leader_a_dropped_key_and_a_restore() -> Result<()> {
     let log = Arc::clone(&requests);
     let server = MockServer::start(move |it| {
         let login = it.header("authorization").unwrap_or_default();
-        *log.lock().unwrap() += &format!(
+        *log.lock() += &format!(
             "{} {login} {}\n",
             it.path.split("/info/").next().unwrap(),
             it.body
@@ -93,10 +94,10 @@ fn entries_survive_a_new_leader_a_dropped_key_and_a_restore() -> Result<()> {
             "{notify: [{to: chat}]}",
         ])?;
         shows(&format!("/acme/{name} {BASIC}"), || {
-            Ok(requests.lock().unwrap().clone())
+            Ok(requests.lock().clone())
         })?;
         shows(&format!("\"Source/{name}\""), || {
-            Ok(requests.lock().unwrap().clone())
+            Ok(requests.lock().clone())
         })
     };
 

@@ -1,7 +1,6 @@
 //! Generated network policies against real connections on three hosts, also during restarts.
 
 use std::net::{SocketAddr, TcpStream};
-use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::thread;
 use std::time::Duration;
@@ -10,6 +9,7 @@ use anyhow::{Context as _, Result, ensure};
 use kelson_testkit::chaos::Dice;
 use kelson_testkit::containers::{self, Container, ImageBuilder, LanCluster, LanHost, in_network};
 use kelson_testkit::processes::{self, Signal};
+use parking_lot::Mutex;
 use serde_json::{Value, json};
 
 /// Namespace, name and host. Some pairs share both, some one, and some neither.
@@ -134,7 +134,7 @@ fn differences(policy: &Policy, peers: &[Peer], is_allowed: bool) -> Vec<String>
                             Ok(TcpStream::connect_timeout(address, timeout)?)
                         });
                         if result.is_ok() != is_allowed {
-                            found.lock().unwrap().push(format!(
+                            found.lock().push(format!(
                                 "{} to {} at {address}: {result:?}",
                                 source.1, target.1
                             ));
@@ -144,7 +144,7 @@ fn differences(policy: &Policy, peers: &[Peer], is_allowed: bool) -> Vec<String>
             }
         }
     });
-    found.into_inner().unwrap()
+    found.into_inner()
 }
 
 fn await_agreement(cluster: &LanCluster, policy: &Policy) -> Result<Vec<Peer>> {

@@ -5,12 +5,13 @@
 use std::io::{Read as _, Write as _};
 use std::net::{SocketAddr, TcpStream};
 use std::ops::Range;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
-use std::sync::{Arc, Mutex};
 use std::thread::{sleep, spawn};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result, ensure};
+use parking_lot::Mutex;
 
 pub(crate) const TIMEOUT: Duration = Duration::from_secs(5);
 const CHECK_INTERVAL: Duration = Duration::from_millis(500);
@@ -64,7 +65,7 @@ impl Client {
                         error,
                     };
                     if let Some(answers) = answers.upgrade() {
-                        answers.lock().unwrap().push(answer);
+                        answers.lock().push(answer);
                     }
                 });
                 sleep(interval);
@@ -75,7 +76,7 @@ impl Client {
 
     /// In the order of sending.
     pub(crate) fn answers(&self) -> Vec<Answer> {
-        let mut answers = self.0.lock().unwrap().clone();
+        let mut answers = self.0.lock().clone();
         answers.sort_by_key(|it| it.sent);
         answers
     }

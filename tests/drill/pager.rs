@@ -5,13 +5,14 @@ use std::io::{BufRead as _, BufReader};
 use std::ops::Range;
 use std::path::Path;
 use std::process::{Child, Stdio};
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result, ensure};
 use kelson_package_tester::output;
 use kelson_testkit::command;
 use kelson_testkit::containers::LanHost;
+use parking_lot::Mutex;
 use serde_json::Value;
 
 use crate::client::{Answer, TIMEOUT};
@@ -66,7 +67,7 @@ impl Pager {
             for line in lines.map_while(Result::ok) {
                 let row = serde_json::from_str::<Value>(&line).unwrap()["happening"].take();
                 let number = row["number"].as_u64().unwrap();
-                let mut all = all.lock().unwrap();
+                let mut all = all.lock();
                 all.entry(number).or_insert((Instant::now(), row));
             }
         });
@@ -79,7 +80,7 @@ impl Pager {
     /// Fails unless each alert has fired once and resolved once.
     pub(crate) fn incidents(&self) -> Result<Vec<Incident>> {
         let (mut firing, mut incidents) = (BTreeMap::new(), Vec::new());
-        for (at, row) in self.received.lock().unwrap().values() {
+        for (at, row) in self.received.lock().values() {
             let alert = &row["alert"];
             // The drill may crash one task twice. That warning outlasts the episode by design.
             if alert["reason"] == "Restarting" {

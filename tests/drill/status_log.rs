@@ -1,9 +1,10 @@
 //! Records what `kelson status` tells an operator about the application.
 
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use kelson_testkit::{Cli, status};
+use parking_lot::Mutex;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Claim {
@@ -26,7 +27,7 @@ impl StatusLog {
         std::thread::spawn(move || {
             while let Some(claims) = claims.upgrade() {
                 let claim = ask(&cli);
-                claims.lock().unwrap().push((Instant::now(), claim));
+                claims.lock().push((Instant::now(), claim));
                 std::thread::sleep(Duration::from_secs(2));
             }
         });
@@ -34,7 +35,7 @@ impl StatusLog {
     }
 
     pub(crate) fn claims(&self) -> Vec<(Instant, Claim)> {
-        self.0.lock().unwrap().clone()
+        self.0.lock().clone()
     }
 }
 

@@ -1,9 +1,10 @@
 //! The feed of changed names.
 
 use std::collections::BTreeSet;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 use kelson_model::discovery::ScopedName;
+use parking_lot::Mutex;
 use tokio::sync::Notify;
 
 use crate::policy::PolicyKey;
@@ -42,7 +43,7 @@ pub(crate) struct Feed {
 
 impl Feed {
     pub(crate) fn push(&self, changed: &Changed) {
-        let mut pending = self.pending.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut pending = self.pending.lock();
         pending.services.extend(changed.services.iter().cloned());
         pending.routes.extend(changed.routes.iter().cloned());
         pending.range |= changed.range;
@@ -70,7 +71,6 @@ impl Watch {
 
     /// Returns the changes so far, without waiting.
     pub fn take(&mut self) -> Changed {
-        let pending = self.0.pending.lock();
-        std::mem::take(&mut pending.unwrap_or_else(PoisonError::into_inner))
+        std::mem::take(&mut self.0.pending.lock())
     }
 }

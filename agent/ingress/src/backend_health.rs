@@ -6,15 +6,16 @@
 
 use std::io::{self, ErrorKind};
 use std::net::SocketAddr;
+use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicBool, AtomicU32};
-use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 use kelson_agent_catalog::{Ejection, ServiceMeter};
 use kelson_model::id::{Digest, TaskId};
 use kelson_model::object::ObjectKey;
 use kelson_trust::BackendConnector;
+use parking_lot::Mutex;
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 use tracing::{info, warn};
@@ -143,10 +144,7 @@ impl Backend {
     fn eject(&self, error: &dyn std::fmt::Display) {
         if !self.is_ejected.swap(true, Relaxed) {
             warn!(task = %self.task, address = %self.address, %error, "ejecting an ingress backend");
-            *self
-                .next_probe
-                .lock()
-                .unwrap_or_else(PoisonError::into_inner) = Instant::now() + PROBE_INTERVAL;
+            *self.next_probe.lock() = Instant::now() + PROBE_INTERVAL;
         }
     }
 
@@ -155,10 +153,7 @@ impl Backend {
         if !self.is_ejected.load(Relaxed) || self.fails_probes.load(Relaxed) {
             return false;
         }
-        let mut next = self
-            .next_probe
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner);
+        let mut next = self.next_probe.lock();
         let is_due = *next <= Instant::now() || self.is_starting();
         if is_due {
             *next = Instant::now() + PROBE_INTERVAL;

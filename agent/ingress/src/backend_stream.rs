@@ -5,11 +5,12 @@ use std::io;
 use std::net::SocketAddr;
 use std::pin::Pin;
 use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
-use std::sync::{Arc, Mutex, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 use std::task::{Context, Poll};
 use std::time::Duration;
 
 use futures_util::task::AtomicWaker;
+use parking_lot::Mutex;
 use socket2::SockRef;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::TcpStream;
@@ -39,7 +40,7 @@ impl BackendStreams {
         is_http: bool,
     ) -> BackendStream {
         let abort = Arc::default();
-        let mut all = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut all = self.0.lock();
         all.entry(address).or_default().push(Arc::downgrade(&abort));
         BackendStream {
             socket,
@@ -51,11 +52,7 @@ impl BackendStreams {
     /// Ends the connections to these ports.
     pub(crate) fn abort(&self, ports: impl Iterator<Item = SocketAddr>) {
         for port in ports {
-            let open = self
-                .0
-                .lock()
-                .unwrap_or_else(PoisonError::into_inner)
-                .remove(&port);
+            let open = self.0.lock().remove(&port);
             for abort in open.iter().flatten().filter_map(Weak::upgrade) {
                 abort.is_set.store(true, SeqCst);
                 abort.waker.wake();
@@ -64,13 +61,10 @@ impl BackendStreams {
     }
 
     pub(crate) fn forget_closed(&self) {
-        self.0
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .retain(|_, open| {
-                open.retain(|it| it.strong_count() > 0);
-                !open.is_empty()
-            });
+        self.0.lock().retain(|_, open| {
+            open.retain(|it| it.strong_count() > 0);
+            !open.is_empty()
+        });
     }
 }
 

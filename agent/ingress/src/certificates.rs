@@ -6,7 +6,6 @@
 use std::collections::{BTreeSet, HashMap, HashSet};
 use std::os::unix::fs::DirBuilderExt as _;
 use std::path::PathBuf;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::UNIX_EPOCH;
 use std::{fs, io};
 
@@ -17,6 +16,7 @@ use kelson_model::pool::default_certificate;
 use kelson_model::route::TlsUpdate;
 use kelson_model::time::WallTime;
 use kelson_trust::ServerCertificate;
+use parking_lot::{Mutex, MutexGuard};
 use tracing::warn;
 
 /// Enough for a different certificate on each host.
@@ -207,7 +207,7 @@ impl Certificates {
     }
 
     fn lock(&self) -> MutexGuard<'_, Loaded> {
-        self.loaded.lock().unwrap_or_else(PoisonError::into_inner)
+        self.loaded.lock()
     }
 }
 

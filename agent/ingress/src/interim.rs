@@ -1,12 +1,13 @@
 //! Relays 1xx responses, and with them `Expect: 100-continue` (RFC 9110, 15.2 and 10.1.1).
 
+use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
-use std::sync::{Arc, Mutex, PoisonError};
 use std::task::Context;
 use std::time::Duration;
 
 use futures_util::task::AtomicWaker;
 use http::{HeaderMap, Request, Response, StatusCode};
+use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tokio::time::timeout;
 
@@ -51,10 +52,7 @@ impl Interim {
             fields.remove(http::header::CONTENT_LENGTH);
             let mut response = Response::new(());
             (*response.status_mut(), *response.headers_mut()) = (status, fields);
-            self.queue
-                .lock()
-                .unwrap_or_else(PoisonError::into_inner)
-                .push(response);
+            self.queue.lock().push(response);
             self.waker.wake();
         }
     }
@@ -63,6 +61,6 @@ impl Interim {
     /// the final response, so that none is left behind.
     pub(crate) fn take(&self, context: &Context<'_>) -> Vec<Response<()>> {
         self.waker.register(context.waker());
-        std::mem::take(&mut *self.queue.lock().unwrap_or_else(PoisonError::into_inner))
+        std::mem::take(&mut *self.queue.lock())
     }
 }

@@ -7,7 +7,7 @@
 use std::collections::{HashMap, HashSet};
 use std::os::unix::fs::DirBuilderExt as _;
 use std::path::PathBuf;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 use std::{fs, io};
 
@@ -19,6 +19,7 @@ use kelson_atomic_file::Mode;
 use kelson_model::id::Digest;
 use kelson_model::route_access::{PasswordFileName, PasswordUpdate};
 use kelson_trust::Htpasswd;
+use parking_lot::Mutex;
 use tokio::sync::Semaphore;
 use tokio::task::spawn_blocking;
 use tokio::time::timeout;
@@ -40,10 +41,6 @@ struct File {
     /// The digest of each user's last correct password.
     verified: Mutex<HashMap<String, Digest>>,
     turn: Semaphore,
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 /// Hashed, because a nested namespace can be longer than a file name.
@@ -92,7 +89,7 @@ impl Passwords {
             verified: Mutex::default(),
             turn: Semaphore::new(1),
         };
-        lock(&self.files).insert(name.to_owned(), Arc::new(file));
+        self.files.lock().insert(name.to_owned(), Arc::new(file));
         Ok(())
     }
 
@@ -101,7 +98,7 @@ impl Passwords {
             PasswordUpdate::Put(name, content) => self.put(&file_name(name), content.as_bytes()),
             PasswordUpdate::Retain(names) => self.retain(&names.iter().map(file_name).collect()),
         };
-        *lock(&self.storage_error) = stored
+        *self.storage_error.lock() = stored
             .err()
             .map(|it| format!("the ingress cannot store password files: {it}"));
     }
@@ -122,13 +119,13 @@ impl Passwords {
     }
 
     fn retain(&self, wanted: &HashSet<String>) -> io::Result<()> {
-        lock(&self.files).retain(|name, _| wanted.contains(name));
+        self.files.lock().retain(|name, _| wanted.contains(name));
         let mut obsolete = self.stored()?.into_iter().filter(|it| !wanted.contains(it));
         obsolete.try_for_each(|it| fs::remove_file(self.directory.join(it)))
     }
 
     pub(crate) fn storage_error(&self) -> Option<String> {
-        lock(&self.storage_error).clone()
+        self.storage_error.lock().clone()
     }
 
     /// Returns the user, if the request has valid credentials.
@@ -137,7 +134,9 @@ impl Passwords {
         name: &str,
         headers: &HeaderMap,
     ) -> Result<Option<String>, Rejection> {
-        let file = lock(&self.files)
+        let file = self
+            .files
+            .lock()
             .get(name)
             .cloned()
             .ok_or(Rejection::NoPasswords)?;
@@ -154,7 +153,7 @@ impl Passwords {
 
     async fn verify(&self, file: &Arc<File>, user: &str, password: Vec<u8>) -> Option<bool> {
         let digest = Digest::of(&password);
-        let is_known = || lock(&file.verified).get(user) == Some(&digest);
+        let is_known = || file.verified.lock().get(user) == Some(&digest);
         if is_known() {
             return Some(true);
         }
@@ -166,7 +165,9 @@ impl Passwords {
         let (file, user) = (Arc::clone(file), user.to_owned());
         let hashing = spawn_blocking(move || {
             let is_valid = file.users.verify(&user, &password);
-            lock(&file.verified).extend(is_valid.then_some((user, digest)));
+            file.verified
+                .lock()
+                .extend(is_valid.then_some((user, digest)));
             drop(permit);
             is_valid
         });

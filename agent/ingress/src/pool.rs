@@ -2,7 +2,7 @@
 
 use std::pin::Pin;
 use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::sync::{Arc, OnceLock};
 use std::task::{Context, Poll};
 use std::time::{Duration, Instant};
 
@@ -11,6 +11,7 @@ use hyper::body::{Body, Bytes, Frame, Incoming, SizeHint};
 use hyper::client::conn::{TrySendError, http2};
 use hyper_util::rt::{TokioExecutor, TokioIo};
 use kelson_trust::HttpStream;
+use parking_lot::{Mutex, MutexGuard};
 
 use crate::backend_connection::Http1Connection;
 use crate::body::RequestBody;
@@ -45,10 +46,6 @@ struct Connections {
 pub(crate) enum Lease {
     Http1(Http1Connection, Arc<Pool>),
     Http2(Arc<http2::SendRequest<RequestBody>>),
-}
-
-fn lock(connections: &Mutex<Connections>) -> MutexGuard<'_, Connections> {
-    connections.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 impl Pool {
@@ -116,12 +113,12 @@ impl Pool {
     fn own(&self) -> Option<MutexGuard<'_, Connections>> {
         let (index, count) = workers::position();
         let create = || (0..count).map(|_| Mutex::default()).collect();
-        let own = lock(self.by_worker.get_or_init(create).get(index)?);
+        let own = self.by_worker.get_or_init(create).get(index)?.lock();
         (!self.is_retired.load(SeqCst)).then_some(own)
     }
 
     fn all(&self) -> impl Iterator<Item = MutexGuard<'_, Connections>> {
-        self.by_worker.get().into_iter().flatten().map(lock)
+        self.by_worker.get().into_iter().flatten().map(Mutex::lock)
     }
 }
 

@@ -2,10 +2,11 @@
 
 use std::collections::HashMap;
 use std::net::{IpAddr, Ipv6Addr};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use kelson_model::route_access::RateLimit;
+use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use crate::rejection::Rejection;
@@ -56,7 +57,7 @@ impl RateLimiter {
     }
 
     pub(crate) fn take(&self, source: Option<IpAddr>) -> Result<(), Rejection> {
-        let mut buckets = self.buckets.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut buckets = self.buckets.lock();
         let now = self.start.elapsed();
         if buckets.full_at.len() >= buckets.sweep_at {
             buckets.full_at.retain(|_, it| *it > now);
@@ -93,10 +94,7 @@ impl ConcurrencyLimiter {
     }
 
     pub(crate) fn take(self: &Arc<Self>, source: Option<IpAddr>) -> Result<Slot, Rejection> {
-        let (key, mut open) = (
-            key_of(source),
-            self.open.lock().unwrap_or_else(PoisonError::into_inner),
-        );
+        let (key, mut open) = (key_of(source), self.open.lock());
         let count = open.entry(key).or_default();
         if *count >= self.limit {
             return Err(Rejection::TooManyRequests(1));
@@ -108,7 +106,7 @@ impl ConcurrencyLimiter {
 
 impl Drop for Slot {
     fn drop(&mut self) {
-        let mut open = self.0.open.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut open = self.0.open.lock();
         if let Some(count @ 2..) = open.remove(&self.1) {
             open.insert(self.1, count - 1);
         }

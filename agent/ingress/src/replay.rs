@@ -3,12 +3,13 @@
 //! *Guarantees*: the body still streams. Only the reader of the latest attempt takes frames from
 //! the client. Recording stops at the response, or at a limit per request or over all requests.
 
+use std::sync::Arc;
 use std::sync::atomic::AtomicUsize;
 use std::sync::atomic::Ordering::Relaxed;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::{Context, Poll, ready};
 
 use hyper::body::{Bytes, Frame};
+use parking_lot::Mutex;
 
 use crate::frames::{BoxError, Frames, Polled};
 
@@ -38,10 +39,6 @@ pub(crate) struct Recording<S>(Arc<Mutex<Tape<S>>>);
 
 /// The body of one attempt.
 pub(crate) struct Reader<S>(Arc<Mutex<Tape<S>>>, usize);
-
-fn lock<S>(tape: &Mutex<Tape<S>>) -> MutexGuard<'_, Tape<S>> {
-    tape.lock().unwrap_or_else(PoisonError::into_inner)
-}
 
 /// Copies the data, because a slice would keep the client's whole read buffer.
 fn copy_of(frame: &Frame<Bytes>) -> Frame<Bytes> {
@@ -103,7 +100,7 @@ impl<S> Recording<S> {
 
     /// The body from its start; `None` if a limit was reached.
     pub(crate) fn rewind(&self) -> Option<Reader<S>> {
-        let mut tape = lock(&self.0);
+        let mut tape = self.0.lock();
         tape.is_recording.then(|| {
             tape.attempt += 1;
             tape.position = 0;
@@ -114,7 +111,7 @@ impl<S> Recording<S> {
 
 impl<S> Drop for Recording<S> {
     fn drop(&mut self) {
-        let mut tape = lock(&self.0);
+        let mut tape = self.0.lock();
         tape.is_recording = false;
         tape.trim();
     }
@@ -122,7 +119,7 @@ impl<S> Drop for Recording<S> {
 
 impl<S: Frames> Frames for Reader<S> {
     fn poll_frame(&mut self, context: &mut Context<'_>) -> Polled<BoxError> {
-        let mut tape = lock(&self.0);
+        let mut tape = self.0.lock();
         // The stream of an earlier attempt is closed, which ends its task.
         if tape.attempt != self.1 {
             return Poll::Pending;
@@ -147,17 +144,17 @@ impl<S: Frames> Frames for Reader<S> {
     }
 
     fn is_finished(&self) -> bool {
-        let tape = lock(&self.0);
+        let tape = self.0.lock();
         tape.position >= tape.frames.len() && (tape.has_ended || tape.source.is_finished())
     }
 
     fn length(&self) -> Option<u64> {
-        let tape = lock(&self.0);
+        let tape = self.0.lock();
         Some(tape.source.length()? + tape.unsent())
     }
 
     fn buffered(&mut self) -> u64 {
-        let mut tape = lock(&self.0);
+        let mut tape = self.0.lock();
         tape.source.buffered() + tape.unsent()
     }
 }

@@ -1,9 +1,9 @@
 //! The state that the requests of a client connection share with its byte stream.
 
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::Relaxed};
-use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use http::Response;
+use parking_lot::{Mutex, MutexGuard};
 
 /// What requests tell their stream.
 #[derive(Default)]
@@ -29,7 +29,7 @@ impl StreamState {
     }
 
     pub(crate) fn interim(&self) -> MutexGuard<'_, Vec<u8>> {
-        self.interim.lock().unwrap_or_else(PoisonError::into_inner)
+        self.interim.lock()
     }
 
     pub(crate) fn send_interim(&self, response: &Response<()>) {

@@ -1,8 +1,9 @@
 //! The listening sockets of TCP routes, which pass from one proxy to the next.
 
 use std::collections::BTreeMap;
-use std::sync::{Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::Weak;
 
+use parking_lot::{Mutex, MutexGuard};
 use tokio::net::TcpListener;
 use tokio::sync::watch;
 
@@ -22,6 +23,6 @@ pub(crate) struct Sockets {
 
 impl TcpListeners {
     pub(crate) fn lock(&self) -> MutexGuard<'_, Sockets> {
-        self.sockets.lock().unwrap_or_else(PoisonError::into_inner)
+        self.sockets.lock()
     }
 }

@@ -1,10 +1,10 @@
 //! Collects metrics from simulated agents.
 
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 use kelson_model::id::AgentId;
+use parking_lot::Mutex;
 use tokio::sync::{Semaphore, watch};
 
 use crate::tasks::Counts;
@@ -196,8 +196,7 @@ impl FleetMetrics {
             }
         }
         if counts.acknowledged > 0 {
-            let running = self.running.lock();
-            let mut running = running.unwrap_or_else(PoisonError::into_inner);
+            let mut running = self.running.lock();
             if let Some(running) = &mut *running {
                 running.push((self.micros(Instant::now()), counts.acknowledged));
             }
@@ -237,8 +236,7 @@ impl FleetMetrics {
 
     /// Starts recording when tasks run, for [`running`](Self::running).
     pub fn time_tasks(&self) {
-        let running = self.running.lock();
-        *running.unwrap_or_else(PoisonError::into_inner) = Some(Vec::new());
+        *self.running.lock() = Some(Vec::new());
     }
 
     /// The recorded acknowledgements of running tasks after `since`, in order, as elapsed time and
@@ -247,7 +245,6 @@ impl FleetMetrics {
     pub fn running(&self, since: Instant) -> Vec<(Duration, u64)> {
         let from = self.micros(since);
         let running = self.running.lock();
-        let running = running.unwrap_or_else(PoisonError::into_inner);
         let running = running.iter().flatten();
         running
             .filter(|(at, _)| *at > from)

@@ -7,7 +7,7 @@
 
 use std::collections::BTreeMap;
 use std::convert::Infallible;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use kelson_model::discovery::{Change, Interest};
@@ -16,6 +16,7 @@ use kelson_model::id::AgentId;
 use kelson_proto::v1::configuration_client::ConfigurationClient;
 use kelson_proto::v1::discovery_client::DiscoveryClient;
 use kelson_proto::{MAX_MESSAGE, v1};
+use parking_lot::Mutex;
 use tokio::sync::mpsc;
 use tokio::time::sleep;
 use tokio_stream::wrappers::UnboundedReceiverStream;
@@ -34,7 +35,7 @@ impl NodeRecords {
     /// Applies a batch, and returns the digest of all records if it completes a version of them.
     /// `staged` holds the records of an unfinished snapshot.
     fn apply(&self, batch: &[u8], staged: &mut Option<BTreeMap<AgentId, u64>>) -> Option<u64> {
-        let mut held = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut held = self.0.lock();
         for change in serde_json::from_slice::<Vec<Change>>(batch).ok()? {
             let records = staged.as_mut().unwrap_or(&mut held);
             match change {

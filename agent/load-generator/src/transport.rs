@@ -1,12 +1,13 @@
 //! Carries a session's messages on its own stream, like a real agent, or multiplexed on its rack's.
 
 use std::collections::{HashMap, VecDeque};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use kelson_proto::v1::agent_message::Message as Up;
 use kelson_proto::v1::agents_client::AgentsClient;
 use kelson_proto::{MAX_MESSAGE, v1};
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep_until};
 use tokio_stream::wrappers::UnboundedReceiverStream;
@@ -60,7 +61,7 @@ fn message(up: Up) -> v1::AgentMessage {
 
 impl Shared {
     fn tags(&self) -> MutexGuard<'_, Tags> {
-        self.tags.lock().unwrap_or_else(PoisonError::into_inner)
+        self.tags.lock()
     }
 
     fn send(&self, tag: u64, up: Option<Up>) {

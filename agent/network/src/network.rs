@@ -4,8 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::{Ipv4Addr, SocketAddrV4};
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
-use std::sync::{Mutex, MutexGuard, PoisonError};
 
+use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 
 use crate::conntrack::delete_flows;
@@ -190,7 +190,9 @@ impl Network {
         is_process: bool,
     ) -> Result<Ipv4Addr, NetworkError> {
         let subnet = self.settings.subnet;
-        if lock(&self.applied)
+        if self
+            .applied
+            .lock()
             .as_ref()
             .is_none_or(|it| it.ports.is_none())
         {
@@ -247,7 +249,7 @@ impl Network {
     /// # Errors
     /// `nft` failed.
     pub fn publish(&self, task: u64, published: Published) -> Result<(), NetworkError> {
-        lock(&self.desired).insert(task, published);
+        self.desired.lock().insert(task, published);
         self.sync()
     }
 
@@ -256,7 +258,7 @@ impl Network {
     /// # Errors
     /// `nft` failed.
     pub fn unpublish(&self, task: u64) -> Result<(), NetworkError> {
-        let mut desired = lock(&self.desired);
+        let mut desired = self.desired.lock();
         let removed = desired
             .ports
             .extract_if(.., |_, (owner, ..)| *owner == task);
@@ -275,7 +277,7 @@ impl Network {
     /// # Errors
     /// `nft` failed.
     pub fn restore(&self, running: BTreeMap<u64, Published>) -> Result<(), NetworkError> {
-        let (mut applied, mut desired) = (lock(&self.applied), lock(&self.desired));
+        let (mut applied, mut desired) = (self.applied.lock(), self.desired.lock());
         (*applied, *desired) = Default::default();
         if running.is_empty() {
             return self.router.run(|| Table::delete(self.table_id()));
@@ -294,8 +296,8 @@ impl Network {
     /// # Errors
     /// `nft` failed; the next call tries again.
     pub fn repair(&self) -> Result<bool, NetworkError> {
-        let is_installed = lock(&self.applied).is_some();
-        let has_ports = !lock(&self.desired).ports.is_empty();
+        let is_installed = self.applied.lock().is_some();
+        let has_ports = !self.desired.lock().ports.is_empty();
         if is_installed || has_ports || self.has_drifted.load(Ordering::Relaxed) {
             self.sync()?;
         }
@@ -311,7 +313,7 @@ impl Network {
     }
 
     fn sync(&self) -> Result<(), NetworkError> {
-        let mut applied = lock(&self.applied);
+        let mut applied = self.applied.lock();
         let Applied {
             table,
             ports,
@@ -354,7 +356,7 @@ impl Network {
         table: &mut Table,
         addresses: Option<&[Ipv4Addr]>,
     ) -> Result<BTreeMap<HostPort, PortScope>, NetworkError> {
-        let mut desired = lock(&self.desired);
+        let mut desired = self.desired.lock();
         let all: Vec<_> = desired.ports.keys().copied().collect();
         desired.changed.extend(all);
         drop(desired);
@@ -374,7 +376,7 @@ impl Network {
         run: impl FnOnce(&[Transaction]) -> Result<(), NetworkError>,
     ) -> Result<(), NetworkError> {
         let (mut transactions, mut udp) = (Vec::new(), BTreeMap::new());
-        let mut desired = lock(&self.desired);
+        let mut desired = self.desired.lock();
         let changed = Vec::from_iter(std::mem::take(&mut desired.changed));
         let limit = match self.settings.is_rootless {
             true => ROOTLESS_PORTS,
@@ -417,8 +419,4 @@ impl Network {
         }
         Ok(())
     }
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

@@ -3,14 +3,15 @@
 //! *Guarantees*: a node on which the flag was never set never runs `iptables`.
 
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
-use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 use std::{fs, io};
 
 use ipnet::Ipv4Net;
 use kelson_agent_catalog::Catalog;
 use kelson_agent_network::HostFirewall;
+use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::task::spawn_blocking;
 
@@ -93,7 +94,7 @@ impl FirewallRules {
 
     /// Returns whether a rule was missing, or `None` once there is nothing to maintain.
     fn apply(&self, tunnel_port: Option<u16>) -> io::Result<Option<bool>> {
-        match &*self.wanted.lock().unwrap_or_else(PoisonError::into_inner) {
+        match &*self.wanted.lock() {
             Some(rules) => {
                 // A full disk must not keep the rules from being restored.
                 let marked = fs::write(&self.marker, "");
@@ -115,11 +116,7 @@ impl FirewallRules {
 
     /// Deletes the rules, also if the data directory is gone. Blocks.
     pub(crate) fn remove(&self) {
-        let wanted = self
-            .wanted
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .take();
+        let wanted = self.wanted.lock().take();
         if wanted.is_some()
             && let Err(error) = self.empty.apply()
         {

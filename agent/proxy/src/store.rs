@@ -9,11 +9,12 @@
 use std::fs::File;
 use std::io::{self, BufRead as _, BufReader, BufWriter, Write as _};
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use kelson_agent_catalog::{Catalog, Snapshot};
 use kelson_model::discovery::Change;
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::Notify;
 
 const HEADER: &str = r#"{"version":2}"#;
@@ -69,7 +70,7 @@ impl Store {
     }
 
     fn queue(&self) -> MutexGuard<'_, Queue> {
-        self.queue.lock().unwrap_or_else(PoisonError::into_inner)
+        self.queue.lock()
     }
 
     pub(crate) fn problem(&self) -> Option<String> {
@@ -136,7 +137,7 @@ impl Store {
     }
 
     fn write(&self) -> bool {
-        let mut journal = self.journal.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut journal = self.journal.lock();
         let mut queue = self.queue();
         let lines = std::mem::take(&mut queue.lines);
         let written = match (std::mem::take(&mut queue.needs_snapshot), journal.as_mut()) {

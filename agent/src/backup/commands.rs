@@ -6,13 +6,14 @@
 use std::collections::BTreeMap;
 use std::os::fd::OwnedFd;
 use std::path::PathBuf;
-use std::sync::{Arc, Mutex, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 
 use kelson_model::backup_spec::BackupHook;
 use kelson_model::id::{TaskId, VolumeId};
 use kelson_model::quantity::Millis;
 use kelson_restic::Error;
 use kelson_shim::ExecPurpose;
+use parking_lot::Mutex;
 use tokio::sync::OwnedMutexGuard;
 
 use crate::driver::TaskAccess;
@@ -81,7 +82,7 @@ impl<'a> Quiescence<'a> {
             Mutex::new(BTreeMap::new());
         let file = layout.backups().join(format!("{volume}{PENDING}"));
         let lock = {
-            let mut locks = LOCKS.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut locks = LOCKS.lock();
             locks.retain(|_, it| it.strong_count() > 0);
             let lock = locks.get(&file).and_then(Weak::upgrade).unwrap_or_default();
             locks.insert(file.clone(), Arc::downgrade(&lock));

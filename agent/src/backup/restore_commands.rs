@@ -8,7 +8,6 @@ use std::collections::BTreeSet;
 use std::fs::File;
 use std::io::{self, Write as _};
 use std::path::{Path, PathBuf};
-use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
 use kelson_model::backup_status::Backup;
@@ -17,6 +16,7 @@ use kelson_model::volume_transfer::RestoreCommands;
 use kelson_restic::{Access, Error, Progress, Repository};
 use kelson_shim::ExecPurpose;
 use kelson_shim::account::Account;
+use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::task::spawn_blocking;
 
@@ -40,7 +40,7 @@ struct Claim(PathBuf);
 impl Claim {
     async fn acquire(file: PathBuf) -> Self {
         let try_insert = || {
-            let mut running = RUNNING.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut running = RUNNING.lock();
             running.insert(file.clone())
         };
         while !try_insert() {
@@ -52,7 +52,7 @@ impl Claim {
 
 impl Drop for Claim {
     fn drop(&mut self) {
-        let mut running = RUNNING.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut running = RUNNING.lock();
         running.remove(&self.0);
     }
 }

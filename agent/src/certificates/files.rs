@@ -12,12 +12,12 @@ use std::os::unix::fs::{
     DirBuilderExt, MetadataExt, OpenOptionsExt, PermissionsExt, chown, fchown, symlink,
 };
 use std::path::{Path, PathBuf};
-use std::sync::{Mutex, PoisonError};
 
 use kelson_atomic_file::{Mode, replace};
 use kelson_model::id::TaskId;
 use kelson_proto::v1::TaskCertificate;
 use kelson_trust::{PrivateKey, Secret};
+use parking_lot::Mutex;
 use rustix::process::geteuid;
 use serde::{Deserialize, Serialize};
 
@@ -88,7 +88,7 @@ impl CertificateFiles {
     /// Deletes the directory of a task, if it has one.
     pub(crate) fn remove(layout: &Layout, task: TaskId) {
         if let Some(Self(root)) = Self::open(layout, task) {
-            let _writing = WRITING.lock().unwrap_or_else(PoisonError::into_inner);
+            let _writing = WRITING.lock();
             if let Err(error) = fs::remove_dir_all(root)
                 && error.kind() != ErrorKind::NotFound
             {
@@ -113,7 +113,7 @@ impl CertificateFiles {
         mode: u32,
     ) -> Result<PathBuf, String> {
         let this = Self::open(layout, task).ok_or("its certificate was deleted")?;
-        let _writing = WRITING.lock().unwrap_or_else(PoisonError::into_inner);
+        let _writing = WRITING.lock();
         let (user, group) = owner.unzip();
         for path in [KEY, COMBINED].map(|it| this.directory().join(it)) {
             chown(&path, user, group)
@@ -130,7 +130,7 @@ impl CertificateFiles {
 
     /// Replaces all files, since a program may watch any of them.
     pub(super) fn install(&self, key: &PrivateKey, issued: &TaskCertificate) -> io::Result<()> {
-        let _writing = WRITING.lock().unwrap_or_else(PoisonError::into_inner);
+        let _writing = WRITING.lock();
         let key = key.to_pem();
         let combined = Secret::new(format!("{}{}", key.expose(), issued.certificate));
         // The CAs come first, so that they always cover the certificate.
@@ -163,7 +163,7 @@ impl CertificateFiles {
     }
 
     pub(super) fn record(&self, installed: &Installed) -> io::Result<()> {
-        let _writing = WRITING.lock().unwrap_or_else(PoisonError::into_inner);
+        let _writing = WRITING.lock();
         let json = serde_json::to_vec(installed)?;
         replace(&self.0.join(STATE), &json, Mode::Private)
     }

@@ -7,8 +7,8 @@ use std::net::Ipv4Addr;
 use std::os::fd::OwnedFd;
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::Path;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use kelson_agent_core::TaskOrder;
 use kelson_agent_network::{cluster_nsswitch_conf, cluster_resolv_conf};
@@ -19,6 +19,7 @@ use kelson_model::template::DnsMode;
 use kelson_shim::namespaces::Handle;
 use kelson_shim::proc::descriptor_path;
 use kelson_shim::resolver::is_detached;
+use parking_lot::{Mutex, MutexGuard};
 use rustix::process::geteuid;
 
 use super::Repair;
@@ -175,6 +176,6 @@ impl ClusterDns {
     }
 
     fn tasks(&self) -> MutexGuard<'_, BTreeMap<TaskId, Vec<BindMount>>> {
-        self.tasks.lock().unwrap_or_else(PoisonError::into_inner)
+        self.tasks.lock()
     }
 }

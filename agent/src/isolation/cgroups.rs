@@ -4,12 +4,13 @@ use std::collections::BTreeMap;
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 use kelson_model::id::TaskId;
 use kelson_model::quantity::{Bytes, MilliCpus};
 use kelson_model::template::TaskTemplate;
 use kelson_model::volume::VOLUMES_ATTRIBUTE;
+use parking_lot::Mutex;
 
 use super::bind_mount::can_bind;
 use super::cgroup_record::{read_parents, save_parents};
@@ -198,10 +199,7 @@ impl Isolation {
         let Some(service) = &self.service else {
             return Ok(());
         };
-        let _restoring = self
-            .restoring
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner);
+        let _restoring = self.restoring.lock();
         if parent.version == CgroupVersion::V2 && !parent.path.is_dir() {
             enable(&service.prepare_task_unit()?)?;
             create_parent(parent)?;

@@ -4,12 +4,12 @@ use std::collections::BTreeMap;
 use std::fs;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
-use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use kelson_agent_core::TaskOrder;
 use kelson_model::id::TaskId;
 use kelson_model::quantity::Bytes;
 use kelson_model::task::{RUN_VARIABLE, StopReason};
+use parking_lot::{Mutex, MutexGuard};
 use serde::{Deserialize, Serialize};
 
 use super::index::{Class, Group, Index};
@@ -145,7 +145,7 @@ impl RetainedLogs {
     }
 
     fn lock(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 
     fn path(&self, task: TaskId) -> PathBuf {

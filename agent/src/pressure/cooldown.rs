@@ -3,10 +3,10 @@
 //! The kernel does that for most tasks, but lets a Daemon start on a node under pressure.
 
 use std::collections::BTreeMap;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use kelson_agent_core::TaskOrder;
+use parking_lot::{Mutex, MutexGuard};
 
 /// How long this lasts, and the node's condition too.
 pub(super) const COOLDOWN: Duration = Duration::from_secs(30);
@@ -17,7 +17,7 @@ pub(crate) struct Cooldowns(Mutex<BTreeMap<String, Instant>>);
 
 impl Cooldowns {
     fn current(&self) -> MutexGuard<'_, BTreeMap<String, Instant>> {
-        let mut all = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut all = self.0.lock();
         all.retain(|_, since| since.elapsed() < COOLDOWN);
         all
     }

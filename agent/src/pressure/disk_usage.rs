@@ -3,10 +3,11 @@
 use std::collections::BTreeMap;
 use std::io;
 use std::process::Stdio;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use kelson_model::id::TaskId;
 use kelson_shim::disk_usage::{Request, TreeUsage};
+use parking_lot::{Mutex, MutexGuard};
 use tokio::io::AsyncWriteExt as _;
 
 use crate::supervisor::LiveTask;
@@ -28,7 +29,7 @@ pub(crate) struct DiskUsages(Arc<Mutex<BTreeMap<TaskId, DiskUsage>>>);
 
 impl DiskUsages {
     pub(super) fn lock(&self) -> MutexGuard<'_, BTreeMap<TaskId, DiskUsage>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 
     /// What a task occupies outside its volumes.

@@ -5,9 +5,9 @@ use std::io;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::process::Command;
-use std::sync::{Mutex, PoisonError};
 
 use kelson_model::quantity::Bytes;
+use parking_lot::Mutex;
 use rustix::fs::{FallocateFlags, fallocate, fstatvfs, major, minor};
 use rustix::mount::{UnmountFlags, unmount};
 
@@ -100,7 +100,7 @@ impl LoopDisk {
 
     pub(super) fn mount(&self) -> io::Result<()> {
         static MOUNTING: Mutex<()> = Mutex::new(());
-        let _turn = MOUNTING.lock().unwrap_or_else(PoisonError::into_inner);
+        let _turn = MOUNTING.lock();
         if self.is_mounted()? {
             return Ok(());
         }

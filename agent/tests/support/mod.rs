@@ -8,7 +8,7 @@ mod secrets;
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::pin::Pin;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 
 use kelson_agent::{Agent, AgentConfig};
@@ -19,6 +19,7 @@ use kelson_proto::v1::kernel_server::{Kernel, KernelServer};
 use kelson_proto::v1::{
     self, AgentMessage, KernelMessage, agent_message, assignment, kernel_message,
 };
+use parking_lot::Mutex;
 use tokio::sync::{mpsc, watch};
 use tokio_stream::wrappers::{ReceiverStream, TcpListenerStream};
 use tokio_stream::{Stream, StreamExt};
@@ -119,28 +120,28 @@ impl FakeKernel {
 
     /// Whether statuses, and what tasks say, are acknowledged.
     pub(crate) fn acknowledge(&self, yes: bool) {
-        *self.inner.acks.lock().unwrap() = yes;
+        *self.inner.acks.lock() = yes;
     }
 
     /// Whether heartbeats are answered.
     pub(crate) fn renew(&self, yes: bool) {
-        *self.inner.renews.lock().unwrap() = yes;
+        *self.inner.renews.lock() = yes;
     }
 
     /// Has each lease from now on ask the agent to go there.
     pub(crate) fn ask_to_go(&self, address: &str) {
         let address = address.replace("http://", "");
-        *self.inner.elsewhere.lock().unwrap() = Some(v1::Elsewhere { address, room: 1 });
+        *self.inner.elsewhere.lock() = Some(v1::Elsewhere { address, room: 1 });
     }
 
     /// The CAs are others from this entry on.
     pub(crate) fn change_authorities(&self, index: u64) {
-        *self.inner.authorities.lock().unwrap() = index;
+        *self.inner.authorities.lock() = index;
     }
 
     /// Whether it answers as a member that knows of no task yet.
     pub(crate) fn be_behind(&self, yes: bool) {
-        *self.inner.is_behind.lock().unwrap() = yes;
+        *self.inner.is_behind.lock() = yes;
     }
 
     /// Says that these are the members of its cluster.
@@ -148,17 +149,17 @@ impl FakeKernel {
         let told = members
             .iter()
             .map(|member| member.address.replace("http://", ""));
-        *self.inner.members.lock().unwrap() = told.collect();
+        *self.inner.members.lock() = told.collect();
     }
 
     /// Is the kernel of another cluster from now on.
     pub(crate) fn become_cluster(&self, name: &str) {
-        *self.inner.cluster.lock().unwrap() = name.to_owned();
+        *self.inner.cluster.lock() = name.to_owned();
     }
 
     /// Says goodbye to whoever attaches next.
     pub(crate) fn refuse(&self, end: v1::SessionEnd, message: &str) {
-        *self.inner.refuse.lock().unwrap() = Some((end, message.to_owned()));
+        *self.inner.refuse.lock() = Some((end, message.to_owned()));
     }
 
     pub(crate) fn put_blob(&self, content: &[u8]) -> Digest {
@@ -166,27 +167,25 @@ impl FakeKernel {
         self.inner
             .blobs
             .lock()
-            .unwrap()
             .insert(digest.to_string(), content.to_vec());
         digest
     }
 
     /// Lets the next questions for blobs break, as those to a kernel that is away do.
     pub(crate) fn break_blobs(&self, times: u32) {
-        *self.inner.blob_breaks.lock().unwrap() = times;
+        *self.inner.blob_breaks.lock() = times;
     }
 
     pub(crate) fn put_wrong_blob(&self, digest: &Digest, content: &[u8]) {
         self.inner
             .blobs
             .lock()
-            .unwrap()
             .insert(digest.to_string(), content.to_vec());
     }
 
     /// Breaks the session without a word.
     pub(crate) fn break_session(&self) {
-        *self.inner.session.lock().unwrap() = None;
+        *self.inner.session.lock() = None;
     }
 
     pub(crate) fn send(&self, message: kernel_message::Message) {
@@ -199,7 +198,7 @@ impl FakeKernel {
     }
 
     fn say(&self, message: Option<kernel_message::Message>) {
-        let session = self.inner.session.lock().unwrap().clone();
+        let session = self.inner.session.lock().clone();
         let session = session.unwrap_or_else(|| panic!("nobody is attached"));
         session.try_send(Ok(KernelMessage { message })).unwrap();
     }
@@ -212,7 +211,7 @@ impl FakeKernel {
             order: Some(order),
         };
         {
-            let mut all = self.inner.assignments.lock().unwrap();
+            let mut all = self.inner.assignments.lock();
             all.retain(|one| one.task != task);
             all.push(assignment.clone());
         }
@@ -221,7 +220,7 @@ impl FakeKernel {
             ..v1::Assignments::default()
         }));
         // A session that the agent has just left is followed by one that is told.
-        if let Some(session) = self.inner.session.lock().unwrap().clone() {
+        if let Some(session) = self.inner.session.lock().clone() {
             let sent = session.try_send(Ok(KernelMessage { message }));
             assert!(sent.is_ok() || session.is_closed());
         }
@@ -229,11 +228,7 @@ impl FakeKernel {
 
     /// Takes a task off the list that later sessions get.
     pub(crate) fn omit(&self, task: u64) {
-        self.inner
-            .assignments
-            .lock()
-            .unwrap()
-            .retain(|one| one.task != task);
+        self.inner.assignments.lock().retain(|one| one.task != task);
     }
 
     pub(crate) fn run(&self, task: u64, template: &serde_json::Value) {
@@ -391,7 +386,7 @@ impl Agents for FakeKernel {
             let Some(agent_message::Message::Attach(attach)) = first else {
                 return;
             };
-            let refused = kernel.inner.refuse.lock().unwrap().take();
+            let refused = kernel.inner.refuse.lock().take();
             let say = |message| KernelMessage {
                 message: Some(message),
             };
@@ -411,13 +406,13 @@ impl Agents for FakeKernel {
                 serves_discovery: true,
                 confirms_removals: true,
                 config_version: None,
-                cluster: kernel.inner.cluster.lock().unwrap().clone(),
-                members: kernel.inner.members.lock().unwrap().clone(),
+                cluster: kernel.inner.cluster.lock().clone(),
+                members: kernel.inner.members.lock().clone(),
             };
-            let (index, tasks) = if *kernel.inner.is_behind.lock().unwrap() {
+            let (index, tasks) = if *kernel.inner.is_behind.lock() {
                 (NEWEST - 1, Vec::new())
             } else {
-                (NEWEST, kernel.inner.assignments.lock().unwrap().clone())
+                (NEWEST, kernel.inner.assignments.lock().clone())
             };
             let assignments = v1::Assignments {
                 tasks,
@@ -431,7 +426,7 @@ impl Agents for FakeKernel {
             ] {
                 let _ = out.send(Ok(say(message))).await;
             }
-            *kernel.inner.session.lock().unwrap() = Some(out.clone());
+            *kernel.inner.session.lock() = Some(out.clone());
             kernel.receive(agent_message::Message::Attach(attach));
             let weak = out.downgrade();
             drop(out);
@@ -439,22 +434,22 @@ impl Agents for FakeKernel {
                 let Some(message) = message.message else {
                     continue;
                 };
-                if *kernel.inner.acks.lock().unwrap()
+                if *kernel.inner.acks.lock()
                     && let Some(acks) = acknowledgement(&message)
                     && let Some(out) = weak.upgrade()
                 {
                     let _ = out.try_send(Ok(say(acks)));
                 }
                 if let agent_message::Message::Heartbeat(beat) = &message
-                    && *kernel.inner.renews.lock().unwrap()
+                    && *kernel.inner.renews.lock()
                     && let Some(out) = weak.upgrade()
                 {
                     let renewed = v1::Renewed {
                         number: beat.number,
                         replace: false,
-                        elsewhere: kernel.inner.elsewhere.lock().unwrap().clone(),
-                        authorities: *kernel.inner.authorities.lock().unwrap(),
-                        members: kernel.inner.members.lock().unwrap().clone(),
+                        elsewhere: kernel.inner.elsewhere.lock().clone(),
+                        authorities: *kernel.inner.authorities.lock(),
+                        members: kernel.inner.members.lock().clone(),
                     };
                     let _ = out.try_send(Ok(say(kernel_message::Message::Renewed(renewed))));
                 }
@@ -528,7 +523,7 @@ impl Kernel for FakeKernel {
     ) -> Result<Response<Self::GetBlobStream>, Status> {
         self.inner.seen.send_modify(|seen| seen.blob_requests += 1);
         {
-            let mut breaks = self.inner.blob_breaks.lock().unwrap();
+            let mut breaks = self.inner.blob_breaks.lock();
             if *breaks > 0 {
                 *breaks -= 1;
                 return Err(Status::unavailable("broken on purpose"));
@@ -538,7 +533,6 @@ impl Kernel for FakeKernel {
             .inner
             .blobs
             .lock()
-            .unwrap()
             .get(&request.into_inner().digest)
             .cloned();
         let content = content.ok_or_else(|| Status::not_found("there is no such blob"))?;

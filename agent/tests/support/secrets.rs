@@ -12,7 +12,7 @@ impl Secrets for super::FakeKernel {
         &self,
         request: Request<SecretRequest>,
     ) -> Result<Response<WrappedSecret>, Status> {
-        if !*self.inner.acks.lock().unwrap() {
+        if !*self.inner.acks.lock() {
             return Err(Status::unavailable("there is no quorum"));
         }
         let SecretRequest {

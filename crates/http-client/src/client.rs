@@ -1,7 +1,7 @@
 //! Requests, and the connector that supplies their connections.
 
 use std::pin::Pin;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::task::{Context, Poll};
 
 use http::uri::{Authority, Scheme};
@@ -11,6 +11,7 @@ use hyper::body::{Bytes, Incoming};
 use hyper_util::client::legacy::connect::{Connected, Connection};
 use hyper_util::client::legacy::{Builder, Client};
 use hyper_util::rt::{TokioExecutor, TokioIo};
+use parking_lot::Mutex;
 use tokio::io::{AsyncRead, AsyncWrite};
 
 use crate::error::{BoxError, HttpError};
@@ -55,7 +56,7 @@ impl HttpClient {
     fn single(stream: impl HttpStream, is_lenient: bool) -> Self {
         let stream = Mutex::new(Some(stream));
         let connector = Connector::new(move || {
-            let stream = stream.lock().unwrap_or_else(PoisonError::into_inner).take();
+            let stream = stream.lock().take();
             std::future::ready(
                 stream.ok_or_else(|| BoxError::from("the connection has already been used")),
             )

@@ -2,10 +2,11 @@
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
+
+use parking_lot::Mutex;
 
 use crate::record::{Labels, RecordType};
-use crate::status::lock;
 
 /// A log that its writer may rotate by renaming `PATH` to `PATH.1`, and so on.
 #[derive(Debug)]
@@ -28,8 +29,8 @@ pub(crate) struct Followed {
 impl Followed {
     /// Blocks.
     pub(crate) fn list(&self) -> LogFiles {
-        let mut files = lock(&self.files).clone();
-        let directory = lock(&self.access_logs).clone();
+        let mut files = self.files.lock().clone();
+        let directory = self.access_logs.lock().clone();
         for entry in directory
             .into_iter()
             .flat_map(std::fs::read_dir)

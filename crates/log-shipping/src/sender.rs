@@ -6,11 +6,12 @@
 //! A failing sink with nothing left to retry sends empty batches, to detect its recovery.
 
 use std::mem::take;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 
 use kelson_backoff::Backoff;
 use kelson_model::config::ConfigValues;
+use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tokio::task::{JoinError, spawn_blocking};
 use tokio::time::{Instant, sleep};
@@ -19,7 +20,7 @@ use crate::exporter::{ExportError, Exporter};
 use crate::queue::Queue;
 use crate::reader::{Batch, Reader};
 use crate::settings::Selection;
-use crate::status::{Status, lock};
+use crate::status::Status;
 
 const MAX_BATCH_RECORDS: u64 = 4096;
 /// After so many refused records without a delivery, the cause is taken to be a setting.
@@ -96,7 +97,7 @@ impl Sender {
         );
         let batch;
         (batch, self.reader) =
-            spawn_blocking(move || (reader.read(&mut lock(&queue), limit), reader)).await?;
+            spawn_blocking(move || (reader.read(&mut queue.lock(), limit), reader)).await?;
         match self.export(&batch).await {
             Ok(false) => {}
             Ok(true) => self.acknowledge().await?,
@@ -140,7 +141,7 @@ impl Sender {
     async fn acknowledge(&mut self) -> Result<(), JoinError> {
         let (position, queue) = (take(&mut self.reader.position), Arc::clone(&self.queue));
         if !position.0.is_empty() {
-            spawn_blocking(move || lock(&queue).acknowledge(&position)).await?;
+            spawn_blocking(move || queue.lock().acknowledge(&position)).await?;
         }
         if take(&mut self.is_in_flight) {
             self.status.set_error(None);

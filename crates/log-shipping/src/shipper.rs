@@ -3,10 +3,11 @@
 use std::collections::BTreeMap;
 use std::fs;
 use std::path::PathBuf;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 
 use kelson_model::config::{ConfigValues, SinkStatus, is_config_name};
+use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tokio::task::{JoinSet, spawn_blocking};
 use tokio::time::sleep;
@@ -17,7 +18,7 @@ use crate::queue::{Queue, Watermark};
 use crate::record::RecordType;
 use crate::sender::Sender;
 use crate::settings::Selection;
-use crate::status::{Status, lock};
+use crate::status::Status;
 
 /// A pass costs one `stat` for each log that has not rotated.
 const COLLECT_INTERVAL: Duration = Duration::from_millis(200);
@@ -52,21 +53,24 @@ impl Shipper {
     }
 
     fn all(&self) -> Vec<Arc<Sink>> {
-        lock(&self.sinks).values().cloned().collect()
+        self.sinks.lock().values().cloned().collect()
     }
 
     fn find(&self, name: &str) -> Option<Arc<Sink>> {
-        lock(&self.sinks).get(name).cloned()
+        self.sinks.lock().get(name).cloned()
     }
 
     /// Starts, updates and stops sinks. An updated sink keeps its queue. Follow the existing logs
     /// first, or their queues count as finished. Blocks, and requires a tokio runtime.
     pub fn configure(&self, sinks: &BTreeMap<String, ConfigValues>) {
-        let removed =
-            Vec::from_iter(lock(&self.sinks).extract_if(.., |name, _| !sinks.contains_key(name)));
+        let removed = Vec::from_iter(
+            self.sinks
+                .lock()
+                .extract_if(.., |name, _| !sinks.contains_key(name)),
+        );
         for (_, sink) in removed {
             // A pass that has already started must not write to the directory again.
-            let mut queue = lock(&sink.queue);
+            let mut queue = sink.queue.lock();
             queue.selection = Selection::nothing();
             queue.streams.clear();
         }
@@ -74,7 +78,7 @@ impl Shipper {
             let previous = self.find(name);
             if previous.as_ref().is_none_or(|it| it.values != *values) {
                 let sink = Arc::new(self.start(name, values, previous));
-                lock(&self.sinks).insert(name.clone(), sink);
+                self.sinks.lock().insert(name.clone(), sink);
             }
         }
     }
@@ -84,8 +88,8 @@ impl Shipper {
         let selection = parsed.clone().unwrap_or_else(|_| Selection::nothing());
         let (queue, status) = match previous {
             Some(previous) => {
-                lock(&previous.tasks).abort_all();
-                lock(&previous.queue).selection = selection.clone();
+                previous.tasks.lock().abort_all();
+                previous.queue.lock().selection = selection.clone();
                 (Arc::clone(&previous.queue), Arc::clone(&previous.status))
             }
             None => {
@@ -137,26 +141,26 @@ impl Shipper {
 
     /// Ships a log, which need not exist yet. `name` identifies it across restarts.
     pub fn follow(&self, name: String, file: LogFile) {
-        lock(&self.followed.files).insert(name, Arc::new(file));
+        self.followed.files.lock().insert(name, Arc::new(file));
     }
 
     /// Ships every `.jsonl` file that appears in a directory. Their names must not be reused.
     pub fn follow_access_logs(&self, directory: PathBuf) {
-        *lock(&self.followed.access_logs) = Some(directory);
+        *self.followed.access_logs.lock() = Some(directory);
     }
 
     /// Queues the rest of a log, after which its files can be deleted. Blocks on the disk.
     pub fn finish(&self, name: &str) {
-        let Some(file) = lock(&self.followed.files).get(name).cloned() else {
+        let Some(file) = self.followed.files.lock().get(name).cloned() else {
             return;
         };
         for sink in self.all() {
-            if let Err(error) = lock(&sink.queue).collect(name, &file) {
+            if let Err(error) = sink.queue.lock().collect(name, &file) {
                 sink.status
                     .count_dropped(1, 0, &format!("cannot queue the end of a log: {error}"));
             }
         }
-        lock(&self.followed.files).remove(name);
+        self.followed.files.lock().remove(name);
     }
 
     fn named_or_all(&self, sink: Option<&str>) -> Vec<Arc<Sink>> {
@@ -166,7 +170,7 @@ impl Shipper {
     /// Queues single-line JSON records for one sink, or for all. Blocks on the disk.
     pub fn append(&self, sink: Option<&str>, record_type: RecordType, records: &[String]) {
         for sink in self.named_or_all(sink) {
-            lock(&sink.queue).append(record_type, records);
+            sink.queue.lock().append(record_type, records);
         }
     }
 
@@ -182,7 +186,8 @@ impl Shipper {
     /// The current end of a sink's queue. Blocks on the disk.
     pub fn watermark(&self, sink: &str) -> Watermark {
         let ends = |sink: Arc<Sink>| {
-            lock(&sink.queue)
+            sink.queue
+                .lock()
                 .streams
                 .iter()
                 .map(|it| (it.0.clone(), it.1.end()))
@@ -194,7 +199,7 @@ impl Shipper {
     /// Whether everything before a watermark was delivered or dropped. Blocks on the disk.
     pub fn has_passed(&self, sink: &str, mark: &Watermark) -> bool {
         self.find(sink).is_some_and(|sink| {
-            let queue = lock(&sink.queue);
+            let queue = sink.queue.lock();
             mark.0.iter().all(|(name, end)| {
                 queue
                     .streams
@@ -207,7 +212,7 @@ impl Shipper {
     /// Drops what exceeds this size from each queue, to relieve disk pressure. Blocks.
     pub fn shrink_to(&self, bytes: u64) {
         for sink in self.all() {
-            let mut queue = lock(&sink.queue);
+            let mut queue = sink.queue.lock();
             let files = self.followed.list();
             sink.status.set_queue_error(
                 queue
@@ -227,9 +232,9 @@ async fn run_collector(queue: Arc<Mutex<Queue>>, followed: Arc<Followed>, collec
     loop {
         let (queue, followed) = (Arc::clone(&queue), Arc::clone(&followed));
         let pass = spawn_blocking(move || {
-            let mut queue = lock(&queue);
+            let mut queue = queue.lock();
             let files = followed.list();
-            let access_logs = lock(&followed.access_logs).clone();
+            let access_logs = followed.access_logs.lock().clone();
             queue.maintain(&files, access_logs.as_deref());
         });
         if let Err(error) = pass.await

@@ -1,13 +1,8 @@
 //! The counters and current errors of one sink on this node.
 
-use std::sync::{Mutex, MutexGuard, PoisonError};
-
 use kelson_model::config::SinkStatus;
 use kelson_model::text;
-
-pub(crate) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
-}
+use parking_lot::Mutex;
 
 /// Its locks are never held during disk or network access.
 #[derive(Debug)]
@@ -29,17 +24,17 @@ impl Status {
     }
 
     pub(crate) fn report(&self) -> SinkStatus {
-        let mut report = lock(&self.report).clone();
-        report.error = report.error.or_else(|| lock(&self.queue_error).clone());
+        let mut report = self.report.lock().clone();
+        report.error = report.error.or_else(|| self.queue_error.lock().clone());
         report
     }
 
     pub(crate) fn count_sent(&self, records: u64) {
-        lock(&self.report).sent_records += records;
+        self.report.lock().sent_records += records;
     }
 
     pub(crate) fn count_dropped(&self, records: u64, bytes: u64, reason: &str) {
-        let mut report = lock(&self.report);
+        let mut report = self.report.lock();
         report.dropped_records += records;
         report.dropped_bytes += bytes;
         if report.drop_reason.is_none() {
@@ -49,11 +44,11 @@ impl Status {
     }
 
     pub(crate) fn set_pending(&self, bytes: u64) {
-        lock(&self.report).pending_bytes = bytes;
+        self.report.lock().pending_bytes = bytes;
     }
 
     pub(crate) fn set_error(&self, error: Option<&str>) {
-        let mut report = lock(&self.report);
+        let mut report = self.report.lock();
         let error = error.map(text::message);
         match (&report.error, &error) {
             (None, Some(error)) => {
@@ -67,10 +62,10 @@ impl Status {
 
     pub(crate) fn set_queue_error(&self, error: Option<std::io::Error>) {
         let error = error.map(|it| format!("cannot queue logs: {it}"));
-        let before = std::mem::replace(&mut *lock(&self.queue_error), error.clone());
+        let before = std::mem::replace(&mut *self.queue_error.lock(), error.clone());
         if let (None, Some(error)) = (before, error) {
             tracing::warn!(
-                sink = lock(&self.report).sink,
+                sink = self.report.lock().sink,
                 error,
                 "a log sink is failing"
             );

@@ -8,10 +8,11 @@
 use std::collections::BTreeMap;
 use std::pin::Pin;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 use std::task::{Context, Poll};
 
 use bytes::Bytes;
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, watch};
 
 use crate::v1::stream_frame::Frame;
@@ -105,7 +106,7 @@ struct Shared {
 
 impl Shared {
     fn lock(&self) -> MutexGuard<'_, BTreeMap<u64, Entry>> {
-        self.open.lock().unwrap_or_else(PoisonError::into_inner)
+        self.open.lock()
     }
 
     fn send(&self, stream: u64, frame: Frame, permit: Option<OwnedSemaphorePermit>) {

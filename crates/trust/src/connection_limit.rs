@@ -2,8 +2,9 @@
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv6Addr};
-use std::sync::{Arc, Mutex, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 
+use parking_lot::Mutex;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 /// A connection limit of which one host can use at most half.
@@ -46,8 +47,7 @@ impl ConnectionLimiter {
     }
 
     fn host_semaphore(&self, host: IpAddr) -> Arc<Semaphore> {
-        let by_host = self.by_host.lock();
-        let mut by_host = by_host.unwrap_or_else(PoisonError::into_inner);
+        let mut by_host = self.by_host.lock();
         if let Some(left) = by_host.get(&host).and_then(Weak::upgrade) {
             return left;
         }

@@ -5,13 +5,14 @@ use std::fmt;
 use std::future::Future;
 use std::io;
 use std::pin::Pin;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::{Arc, PoisonError, RwLock};
 use std::task::{Context, Poll};
 use std::time::Duration;
 
 use hyper_util::rt::TokioIo;
 use kelson_http_client::HttpClient;
+use parking_lot::RwLock;
 use tokio::net::{TcpStream, lookup_host};
 use tokio::time::timeout;
 use tokio_rustls::TlsConnector;
@@ -160,8 +161,7 @@ impl Dialer {
 
     /// All addresses.
     pub fn addresses(&self) -> Addresses {
-        let addresses = self.inner.addresses.read();
-        addresses.unwrap_or_else(PoisonError::into_inner).clone()
+        self.inner.addresses.read().clone()
     }
 
     /// Replaces the addresses, still preferring the last working one.
@@ -172,8 +172,7 @@ impl Dialer {
         self.inner
             .first
             .store(index.unwrap_or(0), Ordering::Relaxed);
-        let known = self.inner.addresses.write();
-        *known.unwrap_or_else(PoisonError::into_inner) = addresses;
+        *self.inner.addresses.write() = addresses;
     }
 
     /// Tries this address first, adding it if it is new.

@@ -1,8 +1,9 @@
 //! TLS 1.3 configurations for members and their clients.
 
-use std::sync::{Arc, PoisonError, RwLock};
+use std::sync::Arc;
 
 use kelson_model::id::Digest;
+use parking_lot::RwLock;
 use rustls::client::WebPkiServerVerifier;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::crypto::{CryptoProvider, WebPkiSupportedAlgorithms, verify_tls13_signature};
@@ -205,7 +206,7 @@ impl ClientTls {
         identity: Option<&KeyedCertificate>,
     ) -> Result<(), TrustError> {
         let next = client_config(bundle, identity, self.protocol)?;
-        *self.current.write().unwrap_or_else(PoisonError::into_inner) = next;
+        *self.current.write() = next;
         Ok(())
     }
 
@@ -215,7 +216,7 @@ impl ClientTls {
     }
 
     pub(crate) fn current(&self) -> (Arc<ClientConfig>, ServerName<'static>) {
-        let current = self.current.read().unwrap_or_else(PoisonError::into_inner);
+        let current = self.current.read();
         current.clone()
     }
 }

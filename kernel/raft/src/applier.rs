@@ -59,7 +59,7 @@ pub(crate) struct Applier {
     jobs: mpsc::Sender<Job>,
     /// Runs the jobs inline in a simulation, which has no threads.
     #[cfg(feature = "testing")]
-    inline: Option<std::sync::Mutex<(Worker, mpsc::Receiver<Job>)>>,
+    inline: Option<parking_lot::Mutex<(Worker, mpsc::Receiver<Job>)>>,
 }
 
 /// The components that the apply thread notifies.
@@ -90,7 +90,7 @@ impl Applier {
         };
         #[cfg(feature = "testing")]
         if kelson_kernel_runtime::simulation::context::is_simulated() {
-            let inline = Some(std::sync::Mutex::new((worker, queue)));
+            let inline = Some(parking_lot::Mutex::new((worker, queue)));
             return Ok(Self { jobs, inline });
         }
         std::thread::Builder::new()
@@ -113,9 +113,7 @@ impl Applier {
                 std::time::Duration::from_millis(10),
             )
             .await;
-            let mut inline = inline
-                .lock()
-                .unwrap_or_else(std::sync::PoisonError::into_inner);
+            let mut inline = inline.lock();
             let (worker, queue) = &mut *inline;
             queue.try_iter().for_each(|job| worker.work(job));
         }

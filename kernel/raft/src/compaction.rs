@@ -6,10 +6,11 @@
 //! is reported and changes nothing. A log tail is retained for lagging members. *Caveats*: entries
 //! being read for a lagging member are purged later.
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use openraft::{Raft, RaftMetrics};
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::{Notify, mpsc, oneshot, watch};
 use tokio::time::Instant;
 
@@ -62,7 +63,7 @@ impl Compaction {
     }
 
     fn since(&self) -> MutexGuard<'_, SinceSnapshot> {
-        self.since.lock().unwrap_or_else(PoisonError::into_inner)
+        self.since.lock()
     }
 
     /// Records the latest snapshot's size. At least that much must be logged before the next, so

@@ -4,9 +4,9 @@
 //! *Guarantees*: both use the monotonic clock. The second never exceeds the real time since the
 //! latest entry was created.
 
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use parking_lot::{Mutex, MutexGuard};
 use tokio::time::Instant;
 
 /// A longer gap between leader contacts counts as leaderless.
@@ -37,7 +37,7 @@ impl IdleTime {
     }
 
     fn lock(&self) -> MutexGuard<'_, Inner> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 
     /// Records contact with a leader, which may be this member.

@@ -6,13 +6,14 @@
 
 use std::collections::BTreeMap;
 use std::fmt;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use kelson_backoff::Backoff;
 use kelson_proto::v1;
 use kelson_proto::v1::member_refusal::Reason;
 use kelson_proto::v1::members_client::MembersClient;
+use parking_lot::{Mutex, MutexGuard};
 use prost::Message as _;
 use tokio::sync::{Notify, watch};
 use tokio::time::{Instant, sleep_until};
@@ -133,10 +134,7 @@ impl Peers {
     }
 
     fn links(&self) -> MutexGuard<'_, BTreeMap<u64, Arc<Link>>> {
-        self.shared
-            .links
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
+        self.shared.links.lock()
     }
 
     /// Returns the link to a member. `address` is the one in the log.
@@ -309,7 +307,7 @@ impl LinkState {
 
 impl Link {
     fn state(&self) -> MutexGuard<'_, LinkState> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 
     /// Returns a client, unless the lane is in backoff.

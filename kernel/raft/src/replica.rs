@@ -4,11 +4,12 @@
 use std::collections::BTreeSet;
 use std::io;
 use std::path::PathBuf;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 use futures_util::{Stream, StreamExt};
 use openraft::storage::{EntryResponder, RaftStateMachine};
 use openraft::{EntryPayload, OptionalSend, RaftSnapshotBuilder};
+use parking_lot::Mutex;
 
 use super::applier::{Applier, Capture, Committed};
 use super::compaction::Compaction;
@@ -172,7 +173,6 @@ impl RaftSnapshotBuilder<TypeConfig> for Builder {
         let capture = self
             .capture
             .lock()
-            .unwrap_or_else(PoisonError::into_inner)
             .take()
             .ok_or_else(|| io::Error::other("there is no state to make a snapshot of"))?;
         let snapshots = Arc::clone(&self.snapshots);

@@ -1,7 +1,6 @@
 //! Runs blocking work without stalling the async runtime.
 
-use std::sync::{Mutex, MutexGuard, PoisonError};
-
+use parking_lot::{Mutex, MutexGuard};
 use tokio::runtime::{Handle, RuntimeFlavor};
 use tokio::task::{JoinError, block_in_place};
 
@@ -41,10 +40,10 @@ pub async fn blocking_in_background<T: Send + 'static>(
 /// Acquires a lock that may be held for long. While it waits, this worker's other tasks move to
 /// another thread.
 pub fn lock_blocking<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    if let Ok(guard) = mutex.try_lock() {
+    if let Some(guard) = mutex.try_lock() {
         return guard;
     }
-    let lock = || mutex.lock().unwrap_or_else(PoisonError::into_inner);
+    let lock = || mutex.lock();
     let flavor = Handle::try_current().map(|runtime| runtime.runtime_flavor());
     if flavor.is_ok_and(|flavor| flavor == RuntimeFlavor::MultiThread) {
         return block_in_place(lock);
@@ -74,7 +73,7 @@ mod tests {
         static MUTEX: Mutex<()> = Mutex::new(());
         let mut builder = tokio::runtime::Builder::new_multi_thread();
         let runtime = builder.worker_threads(1).build().unwrap();
-        let _held = MUTEX.lock().unwrap();
+        let _held = MUTEX.lock();
         let (say, said) = channel();
         runtime.spawn(async move {
             tokio::spawn(async move { say.send(()) });

@@ -2,8 +2,8 @@
 //! from the API's run queue, which is long when thousands of agents attach.
 
 use std::io;
-use std::sync::{Mutex, PoisonError};
 
+use parking_lot::Mutex;
 use tokio::runtime::{Builder, Handle, Runtime};
 
 /// One thread for the main loop and one for the tasks that it spawns.
@@ -44,11 +44,7 @@ impl DedicatedRuntime {
 
     /// Shuts down the runtime and cancels its tasks.
     pub fn shutdown(&self) {
-        let runtime = self
-            .runtime
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .take();
+        let runtime = self.runtime.lock().take();
         if let Some(runtime) = runtime {
             // Do not wait for its tasks, since the caller may be one of them.
             runtime.shutdown_background();

@@ -4,10 +4,11 @@
 //! that waits without a deadline is never late.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use kelson_model::report::{LoopReport, LoopState};
+use parking_lot::{Mutex, MutexGuard};
 use tokio::time::Instant;
 
 /// Returns why a loop is blocked, if it is. It runs for each report.
@@ -71,12 +72,12 @@ impl Watchdog {
 
     /// Sets or replaces the check that reports why a loop is blocked.
     pub fn set_check(&self, name: &str, why: impl Fn() -> Option<String> + Send + Sync + 'static) {
-        let mut checks = self.checks.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut checks = self.checks.lock();
         checks.insert(name.to_owned(), Arc::new(why));
     }
 
     fn loops(&self) -> MutexGuard<'_, BTreeMap<String, Progress>> {
-        self.loops.lock().unwrap_or_else(PoisonError::into_inner)
+        self.loops.lock()
     }
 
     fn note(&self, name: &str, doing: String, limit: Option<Duration>, has_ended: bool) {
@@ -91,7 +92,7 @@ impl Watchdog {
 
     /// The status of all loops, sorted by name.
     pub fn report(&self) -> Vec<LoopReport> {
-        let checks = self.checks.lock().unwrap_or_else(PoisonError::into_inner);
+        let checks = self.checks.lock();
         let checks = checks.clone();
         let run_check = |(name, check): (String, Check)| Some((name, check()?));
         let mut blocked: BTreeMap<String, String> =
@@ -152,7 +153,7 @@ impl Drop for WatchdogHandle {
 
 #[cfg(test)]
 mod tests {
-    #![expect(clippy::indexing_slicing, clippy::unwrap_used, reason = "tests")]
+    #![expect(clippy::indexing_slicing, reason = "tests")]
     use super::*;
 
     #[tokio::test(start_paused = true)]
@@ -178,14 +179,14 @@ mod tests {
         handle.waiting("for entries", None);
         let full = Arc::new(Mutex::new(Some("the disk is full".to_owned())));
         let run_check = Arc::clone(&full);
-        watchdog.set_check("log", move || run_check.lock().unwrap().clone());
+        watchdog.set_check("log", move || run_check.lock().clone());
         let late = watchdog.unhealthy();
         assert_eq!((late.len(), late[0].state), (1, LoopState::Blocked));
         assert_eq!(
             late[0].to_string(),
             "the loop log is blocked: the disk is full"
         );
-        *full.lock().unwrap() = None;
+        *full.lock() = None;
         assert!(watchdog.unhealthy().is_empty());
     }
 

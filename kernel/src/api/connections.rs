@@ -9,7 +9,7 @@ use std::convert::Infallible;
 use std::future::Future;
 use std::io;
 use std::pin::pin;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use axum::Router;
@@ -24,6 +24,7 @@ use kelson_model::access::Role;
 use kelson_model::id::MemberId;
 use kelson_state::authz::Known;
 use kelson_trust::{Connection, Listener, Peer, PortAcceptor};
+use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::time::sleep;
 
@@ -57,13 +58,13 @@ pub(super) struct ConnectionAuth(Arc<Mutex<Option<(Kernel, Known)>>>);
 impl ConnectionAuth {
     /// Records an authenticated caller.
     pub(super) fn record(&self, kernel: &Kernel, known: &Known) {
-        let mut last = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut last = self.0.lock();
         *last = Some((kernel.clone(), known.clone()));
     }
 
     /// Whether the recorded caller still has any permission.
     fn is_valid(&self) -> bool {
-        let last = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let last = self.0.lock();
         last.as_ref().is_some_and(|(kernel, known)| {
             let rights = kernel.rules(&kernel.state()).rights(known);
             rights.is_ok_and(|rights| !rights.is_empty())

@@ -5,10 +5,10 @@
 //! entry's time plus the time for which it had contact with a leader afterwards. Cluster time
 //! therefore pauses during an election, and a member that restarted in between loses more.
 
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use kelson_model::time::ClusterTime;
+use parking_lot::{Mutex, MutexGuard};
 use tokio::time::Instant;
 
 /// Minimum time between two step-downs for clock skew.
@@ -30,7 +30,7 @@ struct Inner {
 
 impl ClusterClock {
     fn lock(&self) -> MutexGuard<'_, Inner> {
-        self.inner.lock().unwrap_or_else(PoisonError::into_inner)
+        self.inner.lock()
     }
 
     /// Returns the current time. `committed` is the time of the latest entry.

@@ -6,11 +6,12 @@
 //! and never waits for entries of an earlier term.
 
 use std::collections::VecDeque;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
 use kelson_kernel_raft::{Committed, MAX_PAYLOAD_BYTES, Member, ProposeError};
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::{Semaphore, oneshot};
 use tokio::time::{Instant, timeout_at};
 
@@ -79,7 +80,7 @@ impl GroupCommit {
 
     /// `None` if a later term has begun.
     fn queue_of(&self, term: u64) -> Option<Arc<Queue>> {
-        let mut latest = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut latest = self.0.lock();
         latest.take_if(|it| it.term < term);
         let latest = latest.get_or_insert_with(|| {
             Arc::new(Queue {
@@ -94,7 +95,7 @@ impl GroupCommit {
 
 impl Queue {
     fn waiting(&self) -> MutexGuard<'_, VecDeque<Proposal>> {
-        self.waiting.lock().unwrap_or_else(PoisonError::into_inner)
+        self.waiting.lock()
     }
 
     /// Proposes the next group once a slot is free, and repeats while proposals remain.

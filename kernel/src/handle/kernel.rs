@@ -1,7 +1,7 @@
 //! The kernel handle: starts a member and gives access to its state, log and scheduler host.
 
 use std::collections::BTreeSet;
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, Weak};
+use std::sync::{Arc, OnceLock, Weak};
 
 use kelson_log_shipping::Shipper;
 use kelson_model::access::Role;
@@ -15,6 +15,7 @@ use kelson_scheduling::round::RoundMemory;
 use kelson_state::State;
 use kelson_state::authz::{AccessScope, Authorizer, Requester};
 use kelson_trust::{KeyringFile, TrustError};
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::watch;
 
 use crate::handle::admission::PolicyEvaluator;
@@ -515,7 +516,7 @@ impl Kernel {
     /// Locks the leader's agent liveness table. Hold the lock only briefly.
     pub(crate) fn liveness(&self) -> MutexGuard<'_, Option<LivenessTable>> {
         let liveness = &self.inner.liveness;
-        liveness.lock().unwrap_or_else(PoisonError::into_inner)
+        liveness.lock()
     }
 
     /// Locks the state that the leader keeps between rounds. Hold the lock only briefly.

@@ -7,7 +7,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use kelson_model::agent::AgentState;
@@ -15,6 +15,7 @@ use kelson_model::discovery::ScopedName;
 use kelson_model::id::AgentId;
 use kelson_model::load::LoadReport;
 use kelson_state::State;
+use parking_lot::Mutex;
 use tokio::sync::mpsc;
 use tokio::time::Instant;
 
@@ -99,10 +100,6 @@ pub(crate) struct LoadFeed {
     sources: Arc<Mutex<Sources>>,
 }
 
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
-}
-
 impl LoadReports {
     /// Starts a feed, which replaces any earlier one.
     pub(crate) fn subscribe(&self) -> LoadFeed {
@@ -113,16 +110,16 @@ impl LoadReports {
             active: BTreeMap::new(),
             dropped_at: None,
         }));
-        *lock(&self.0) = Arc::downgrade(&sources);
+        *self.0.lock() = Arc::downgrade(&sources);
         LoadFeed { reports, sources }
     }
 
     /// Returns `false` if there is no feed.
     pub(crate) fn deliver(&self, member: u64, load: MemberLoad) -> bool {
-        let Some(sources) = lock(&self.0).upgrade() else {
+        let Some(sources) = self.0.lock().upgrade() else {
             return false;
         };
-        let (mut sources, now, mut has_gap) = (lock(&sources), Instant::now(), load.has_gap);
+        let (mut sources, now, mut has_gap) = (sources.lock(), Instant::now(), load.has_gap);
         sources
             .reporters
             .extend(load.reporters.map(|it| (member, (now, it))));
@@ -161,7 +158,7 @@ impl LoadFeed {
             active,
             dropped_at,
             ..
-        } = &mut *lock(&self.sources);
+        } = &mut *self.sources.lock();
         reporters.retain(|_, it| it.0.elapsed() < CURRENT);
         active.retain(|_, (at, names)| !names.is_empty() && at.elapsed() < UNREACHABLE);
         let is_missing = |agent: &AgentId| !reporters.values().any(|it| it.1.contains(agent));

@@ -1,11 +1,12 @@
 //! What a member derives from the replicated configuration.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use kelson_log_shipping::Shipper;
 use kelson_model::config::ConfigValues;
 use kelson_model::id::Index;
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::watch;
 
 /// Decrypted entries with their versions, by key.
@@ -28,8 +29,6 @@ impl LocalConfig {
     }
 
     pub(crate) fn decrypted(&self) -> MutexGuard<'_, Decrypted> {
-        self.decrypted
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
+        self.decrypted.lock()
     }
 }

@@ -7,10 +7,10 @@
 //! [`MAX_BYTES`]. *Assumes:* the commands are idempotent.
 
 use std::collections::VecDeque;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use kelson_state::Reply;
 use kelson_state::command::{AgentBatch, AgentCommand, Command};
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::oneshot;
 use tokio::task::coop::consume_budget;
 
@@ -49,7 +49,7 @@ struct Inner {
 
 impl StatusBatcher {
     fn lock(&self) -> MutexGuard<'_, Inner> {
-        self.inner.lock().unwrap_or_else(PoisonError::into_inner)
+        self.inner.lock()
     }
 
     /// Enqueues an update. Returns true if the caller must start a flush.

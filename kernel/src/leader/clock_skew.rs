@@ -7,7 +7,7 @@
 //! has a majority. *Caveats:* until then, or without such a member, the log's wall time advances
 //! with cluster time. A new leader needs a moment to learn the other clocks.
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use kelson_backoff::Backoff;
@@ -15,6 +15,7 @@ use kelson_model::id::MemberId;
 use kelson_model::time::{ClusterTime, WallTime};
 use kelson_state::State;
 use kelson_state::command::{Command, SetClock};
+use parking_lot::Mutex;
 use tokio::time::sleep;
 use tracing::{error, info, warn};
 
@@ -39,12 +40,7 @@ pub(crate) async fn run_clock(leader: LeaderTerm) -> LeaderLoopResult {
     let watchdog = leader.watchdog().register("clock");
     let warning: Arc<Mutex<Option<String>>> = Arc::default();
     let shared = Arc::clone(&warning);
-    let read = move || {
-        shared
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .clone()
-    };
+    let read = move || shared.lock().clone();
     leader.watchdog().set_check("clock", read);
     let (mut successor, mut was_logged) = (None, false);
     let mut intervals = Backoff::new(FIRST_INTERVAL, CHECK_INTERVAL);
@@ -58,7 +54,7 @@ pub(crate) async fn run_clock(leader: LeaderTerm) -> LeaderLoopResult {
         was_logged = !differ.is_empty();
         let verdict = judge(&members);
         let is_wrong = matches!(verdict, Verdict::Skewed(_));
-        *warning.lock().unwrap_or_else(PoisonError::into_inner) =
+        *warning.lock() =
             is_wrong.then(|| format!("this node's clock disagrees with the majority: {differ}"));
         match verdict {
             Verdict::Undecided => {}

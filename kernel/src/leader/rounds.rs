@@ -11,7 +11,7 @@
 
 use std::collections::BTreeSet;
 use std::future::Future;
-use std::sync::{Arc, MutexGuard};
+use std::sync::Arc;
 use std::time::Duration;
 
 use kelson_model::framework::LogLevel;
@@ -24,6 +24,7 @@ use kelson_scheduling::round::{PlannedTurn, RoundMemory, SeatBackoff, is_no_op, 
 use kelson_state::command::{Command, EndProbation};
 use kelson_state::record::MAX_STRIKES;
 use kelson_state::{Reply, State};
+use parking_lot::MutexGuard;
 use tokio::sync::{Semaphore, SemaphorePermit, watch};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep};

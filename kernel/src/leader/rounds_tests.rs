@@ -4,7 +4,6 @@
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::mpsc::{Receiver, Sender, channel};
-use std::sync::{Mutex, PoisonError};
 
 use kelson_model::framework::{Description, KindDescription, Limits};
 use kelson_model::id::{Index, Revision};
@@ -22,6 +21,7 @@ use kelson_scheduling::round::overlooked_seats;
 use kelson_state::codec::CodecError;
 use kelson_state::command::{BootstrapCluster, InstallFramework};
 use kelson_state::{Entry, apply};
+use parking_lot::Mutex;
 use serde_json::json;
 
 use super::*;
@@ -48,7 +48,7 @@ impl SchedulerHost for Host {
     }
     fn turn(&self, request: &TurnRequest) -> Result<TurnOutcome, TurnError> {
         let before = {
-            let mut turns = self.turns.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut turns = self.turns.lock();
             let count = turns.entry(request.seat.clone()).or_default();
             *count += 1;
             *count - 1
@@ -115,19 +115,19 @@ impl RoundContext for World {
         ClusterTime(1000 + elapsed)
     }
     fn memory(&self) -> MutexGuard<'_, RoundMemory> {
-        self.inner.memory.lock().unwrap()
+        self.inner.memory.lock()
     }
     fn host(&self) -> &Arc<dyn SchedulerHost> {
         &self.inner.host
     }
     fn components(&self) -> Arc<BTreeSet<Digest>> {
-        Arc::new(self.inner.components.lock().unwrap().clone())
+        Arc::new(self.inner.components.lock().clone())
     }
     fn metrics(&self) -> &Metrics {
         &self.inner.metrics
     }
     async fn propose(&self, command: Command) -> Result<Reply, SubmitError> {
-        let refusal = self.inner.refusals.lock().unwrap().pop_front();
+        let refusal = self.inner.refusals.lock().pop_front();
         match refusal {
             Some(error) => Err(error),
             None => Ok(self.apply(command)),
@@ -215,7 +215,7 @@ impl World {
     /// Accepts a flock of a namespace, as a new specification.
     fn serve(&self, namespace: &str) {
         let number = {
-            let mut revisions = self.inner.revisions.lock().unwrap();
+            let mut revisions = self.inner.revisions.lock();
             *revisions += 1;
             *revisions
         };
@@ -270,7 +270,7 @@ impl World {
 
     /// How many turns the seat of a namespace has had.
     fn turns(&self, namespace: &str) -> usize {
-        let turns = self.inner.turns.turns.lock().unwrap();
+        let turns = self.inner.turns.turns.lock();
         turns.get(&seat(namespace)).copied().unwrap_or(0)
     }
 
@@ -380,7 +380,7 @@ fn gate(namespace: &str) -> (Sender<()>, impl Fn(&TurnRequest) + Send + Sync + u
     let (held, slow) = (Mutex::new(held), seat(namespace));
     let hold = move |request: &TurnRequest| {
         if request.seat == slow {
-            held.lock().unwrap().recv().unwrap();
+            held.lock().recv().unwrap();
         }
     };
     (let_go, hold)
@@ -424,7 +424,7 @@ async fn failing_seats_leave_the_pool_to_healthy_ones() {
         }
         if before > 0 {
             // It returns when the test ends.
-            let _ = held.lock().unwrap().recv();
+            let _ = held.lock().recv();
         }
         Err(TurnError::TimedOut { call: "turn" })
     });
@@ -462,7 +462,7 @@ async fn only_a_stopped_log_ends_the_loop() {
     ];
     let count = errors.len();
     let errors = errors.map(SubmitError::Propose);
-    world.inner.refusals.lock().unwrap().extend(errors);
+    world.inner.refusals.lock().extend(errors);
     world.serve("default");
     let counted = |world: &World| world.state().seats.values().any(|seat| seat.turn_no == 1);
     world.until("a turn that counts", counted).await;
@@ -473,7 +473,7 @@ async fn only_a_stopped_log_ends_the_loop() {
         reason: "the disk is gone".to_owned(),
     };
     let refusals = &world.inner.refusals;
-    refusals.lock().unwrap().push_back(stopped.into());
+    refusals.lock().push_back(stopped.into());
     world.serve("default");
     let has_ended = |world: &World| !world.inner.hearts.unhealthy().is_empty();
     world
@@ -490,7 +490,7 @@ async fn a_turn_that_the_cluster_version_cannot_encode_pauses_only_its_seat() {
         version: 1,
     });
     let refusals = &world.inner.refusals;
-    refusals.lock().unwrap().push_back(unknown.into());
+    refusals.lock().push_back(unknown.into());
     world.serve("new");
     let fault = |world: &World| {
         let memory = world.memory();
@@ -551,7 +551,7 @@ async fn a_turn_of_an_unloaded_component_pauses_no_seat() {
     while world.turns("default") < 1 {
         tokio::task::yield_now().await;
     }
-    world.inner.components.lock().unwrap().clear();
+    world.inner.components.lock().clear();
     let_go.send(()).unwrap();
     world
         .until("its end", |world| {
@@ -561,7 +561,7 @@ async fn a_turn_of_an_unloaded_component_pauses_no_seat() {
     assert!(world.memory().pauses().is_empty());
     let_go.send(()).unwrap();
     let again = Digest::of(b"birds");
-    world.inner.components.lock().unwrap().insert(again);
+    world.inner.components.lock().insert(again);
     world.inner.pokes.send_modify(|pokes| *pokes += 1);
     world
         .until("its next turn", |world| world.turns("default") == 2)
@@ -610,7 +610,7 @@ async fn a_standby_is_prepared_once_for_each_rest_of_a_large_seat() {
     let reported = Mutex::new(0);
     let world = World::begin(move |request, before| {
         let generation = request.view.all_rows().workloads.pop().unwrap().generation;
-        match std::mem::replace(&mut *reported.lock().unwrap(), generation) < generation {
+        match std::mem::replace(&mut *reported.lock(), generation) < generation {
             true => Ok(changing_status(request, before)),
             false => Ok(TurnOutcome::default()),
         }

@@ -1,13 +1,14 @@
 //! Drives a rolling upgrade of the cluster. The leader reports the healthy members for each step,
 //! and steps down before its own upgrade.
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use kelson_model::id::{Digest, MemberId};
 use kelson_state::State;
 use kelson_state::command::{AdvanceUpgrade, ChangeUpgrade, Command};
 use kelson_state::upgrade::{UpgradePlan, plan_upgrade};
+use parking_lot::{Mutex, MutexGuard};
 use tokio::time::{Instant, sleep};
 use tracing::{info, warn};
 
@@ -45,7 +46,7 @@ enum TransferAction {
 
 impl TransferAttempts {
     fn lock(&self) -> MutexGuard<'_, Attempts> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 
     /// Resets the count when the specification changes or the upgrade halts.

@@ -2,11 +2,11 @@
 
 use std::collections::BTreeMap;
 use std::sync::atomic::AtomicU64;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use kelson_model::id::WorkloadId;
 use kelson_scheduling::autoscale::Evaluation;
 use kelson_state::State;
+use parking_lot::{Mutex, MutexGuard};
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::Gauge;
@@ -25,7 +25,7 @@ pub(crate) struct AutoscalerMetrics {
 impl AutoscalerMetrics {
     /// The evaluations of the active workloads; empty except on the leader.
     pub(crate) fn latest(&self) -> MutexGuard<'_, BTreeMap<WorkloadId, Evaluation>> {
-        self.latest.lock().unwrap_or_else(PoisonError::into_inner)
+        self.latest.lock()
     }
 
     pub(super) fn read(&self, state: &State) -> Registry {

@@ -1,10 +1,10 @@
 //! The status of the log sinks on this member and on the agents that are attached to it.
 
 use std::collections::BTreeMap;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use kelson_model::config::SinkStatus;
 use kelson_model::id::AgentId;
+use parking_lot::{Mutex, MutexGuard};
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
 use prometheus_client::registry::Registry;
@@ -20,7 +20,7 @@ pub(crate) struct LogSinks(Mutex<ByNode>);
 
 impl LogSinks {
     fn lock(&self) -> MutexGuard<'_, ByNode> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 
     pub(crate) fn set(&self, agent: Option<AgentId>, statuses: Vec<SinkStatus>) {

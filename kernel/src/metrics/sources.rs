@@ -4,7 +4,6 @@
 //! *Assumes:* the scraper may read all namespaces, since source names reveal them.
 
 use std::collections::BTreeMap;
-use std::sync::{Mutex, PoisonError};
 
 use kelson_model::declared;
 use kelson_model::drift::Severity;
@@ -14,6 +13,7 @@ use kelson_model::overrides::Order;
 use kelson_model::report::FetchReport;
 use kelson_model::time::WallTime;
 use kelson_state::{State, report};
+use parking_lot::Mutex;
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
 use prometheus_client::registry::Registry;
@@ -44,7 +44,7 @@ impl Fetches {
         after: Index,
         found: Result<Revision, String>,
     ) {
-        let mut all = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut all = self.0.lock();
         if !all.contains_key(source) {
             all.retain(|name, _| is_fetched(state, name));
         }
@@ -66,7 +66,7 @@ impl Fetches {
                 object.source.clone().unwrap_or_default(),
             ))
         });
-        let all = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let all = self.0.lock();
         let (after, found) = all.get(&at).and_then(|it| it.last.clone()).unzip();
         FetchReport {
             repository: spec.map(|_| at),
@@ -82,11 +82,7 @@ impl Fetches {
         let help = "Failed fetches, by source";
         let failed = Family::<Label, Counter>::default();
         let failed = register(to, "source_failed_fetches", help, failed);
-        let all = self
-            .0
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .clone();
+        let all = self.0.lock().clone();
         for (source, stats) in all.into_iter().filter(|(it, _)| is_fetched(state, it)) {
             if let Some(at) = stats.last_good {
                 set(&good, &[("source", source.as_str())], at.0 / 1000);

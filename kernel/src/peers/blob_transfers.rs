@@ -1,10 +1,11 @@
 //! The connections, limits and progress of blob transfers between members.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, Mutex, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use kelson_model::id::Digest;
+use parking_lot::Mutex;
 use tokio::sync::{Mutex as AsyncMutex, Semaphore};
 
 use crate::peers::channels::PeerChannels;
@@ -32,7 +33,7 @@ impl BlobFetcher {
     }
 
     pub(crate) fn lock_for(&self, digest: &Digest) -> Arc<AsyncMutex<()>> {
-        let mut locks = self.locks.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut locks = self.locks.lock();
         if let Some(lock) = locks.get(digest).and_then(Weak::upgrade) {
             return lock;
         }

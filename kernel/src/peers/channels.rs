@@ -1,8 +1,9 @@
 //! Pools connections to other members, separately from Raft's.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
+use parking_lot::Mutex;
 use tonic::transport::Channel;
 
 use kelson_kernel_raft::{DialError, Dialer, Lane};
@@ -27,10 +28,7 @@ impl PeerChannels {
     /// # Errors
     /// The address is invalid.
     pub(crate) fn channel(&self, member: u64, address: &str) -> Result<Channel, DialError> {
-        let mut by_member = self
-            .by_member
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner);
+        let mut by_member = self.by_member.lock();
         if let Some((known, channel)) = by_member.get(&member)
             && known == address
         {

@@ -1,7 +1,7 @@
 //! The relay's client. It forwards all proposals to the leader over one stream.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -9,6 +9,7 @@ use kelson_proto::v1;
 use kelson_proto::v1::relay_client::RelayClient;
 use kelson_proto::v1::relayed_failure::Kind;
 use kelson_proto::v1::relayed_outcome::Outcome;
+use parking_lot::Mutex;
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::{Instant, timeout, timeout_at};
 use tokio_stream::wrappers::ReceiverStream;
@@ -156,7 +157,7 @@ impl Relays {
     }
 
     fn stream(&self, leader: u64, address: &str) -> Result<mpsc::Sender<Proposal>, ProposeError> {
-        let mut by_leader = self.streams.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut by_leader = self.streams.lock();
         by_leader.retain(|_, proposals| !proposals.is_closed());
         let key = (leader, address.to_owned());
         if let Some(proposals) = by_leader.get(&key) {

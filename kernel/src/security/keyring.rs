@@ -1,11 +1,12 @@
 //! This member's keyring for secrets, on disk and in memory.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 use kelson_model::id::{Digest, MemberId};
 use kelson_model::secret::{KeyView, SecretName};
 use kelson_trust::{Keyring, KeyringFile, SecretError, TrustError};
+use parking_lot::Mutex;
 use tokio::sync::watch;
 
 /// Maximum cached decryption results.
@@ -50,10 +51,7 @@ impl SecretKeys {
         secret: &SecretName,
         file: &[u8],
     ) -> Result<(), SecretError> {
-        let mut decrypt_cache = self
-            .decrypt_cache
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner);
+        let mut decrypt_cache = self.decrypt_cache.lock();
         if decrypt_cache.len() >= MAX_CACHED {
             decrypt_cache.clear();
         }
@@ -72,19 +70,14 @@ impl SecretKeys {
         if ring.keys() != before.keys() {
             self.file.save(&ring)?;
             self.ring.send_replace(Arc::new(ring));
-            self.decrypt_cache
-                .lock()
-                .unwrap_or_else(PoisonError::into_inner)
-                .clear();
+            self.decrypt_cache.lock().clear();
         }
         Ok(())
     }
 
     pub(crate) fn acknowledged(
         &self,
-    ) -> std::sync::MutexGuard<'_, BTreeMap<MemberId, Vec<KeyView>>> {
-        self.acknowledged
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
+    ) -> parking_lot::MutexGuard<'_, BTreeMap<MemberId, Vec<KeyView>>> {
+        self.acknowledged.lock()
     }
 }

@@ -6,12 +6,13 @@ use std::fs::File;
 use std::io::{self, Read as _};
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
-use std::sync::{Arc, Mutex, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
 use kelson_model::object::is_valid_name;
 use kelson_model::secret::{MAX_VALUE, SECRETS_DIRECTORY, SecretName};
 use kelson_trust::Plaintext;
+use parking_lot::Mutex;
 use rustix::process::{Pid, Signal, kill_process_group};
 use tokio::io::AsyncReadExt as _;
 use tokio::process::{Child, Command};
@@ -66,7 +67,7 @@ struct InProgressGuard(Arc<Mutex<BTreeSet<SecretName>>>, SecretName);
 impl InProgressGuard {
     /// Returns `None` if the secret already has a thread.
     fn set(all: &Arc<Mutex<BTreeSet<SecretName>>>, secret: &SecretName) -> Option<Self> {
-        let mut marked = all.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut marked = all.lock();
         let is_new = marked.insert(secret.clone());
         is_new.then(|| Self(Arc::clone(all), secret.clone()))
     }
@@ -74,7 +75,7 @@ impl InProgressGuard {
 
 impl Drop for InProgressGuard {
     fn drop(&mut self) {
-        let mut marked = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut marked = self.0.lock();
         marked.remove(&self.1);
     }
 }
@@ -123,7 +124,7 @@ impl LocalSecrets {
     }
 
     fn reading(&self, secret: &SecretName) -> Arc<SharedRead> {
-        let mut all = self.readings.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut all = self.readings.lock();
         all.retain(|_, reading| reading.strong_count() > 0);
         let reading = all.get(secret).and_then(Weak::upgrade).unwrap_or_default();
         all.insert(secret.clone(), Arc::downgrade(&reading));

@@ -5,13 +5,14 @@
 //! send. While the provider is down, cached keys stay valid for a day, and only one request at a
 //! time waits for the refresh.
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use kelson_state::record::{KeySource, Provider};
 use kelson_trust::{
     ExpectedClaims, FetchError, Fetcher, OidcIdentity, OidcTokenError, ProviderKeys, TrustError,
 };
+use parking_lot::Mutex;
 use tokio::sync::MutexGuard;
 use tokio::time::Instant;
 
@@ -94,7 +95,7 @@ impl OidcKeyCache {
 
     /// The keys that are still trusted, and whether they are fresh.
     fn cached(&self, provider: &Arc<Provider>) -> Option<(ProviderKeys, bool)> {
-        let cached = self.cached.lock().unwrap_or_else(PoisonError::into_inner);
+        let cached = self.cached.lock();
         let cached = cached
             .as_ref()
             .filter(|cached| cached.provider == *provider)?;
@@ -129,7 +130,7 @@ impl OidcKeyCache {
             keys: fetched?,
             fetched_at: Instant::now(),
         };
-        *self.cached.lock().unwrap_or_else(PoisonError::into_inner) = Some(cached);
+        *self.cached.lock() = Some(cached);
         Ok(())
     }
 }
@@ -174,7 +175,7 @@ mod tests {
             keys: KeySource::Url(format!("http://{address}/keys")),
         });
         let cache = OidcKeyCache::default();
-        *cache.cached.lock().unwrap() = Some(CachedKeys {
+        *cache.cached.lock() = Some(CachedKeys {
             provider: Arc::clone(&provider),
             keys: ProviderKeys::from_json(KEYS).unwrap(),
             fetched_at: Instant::now(),

@@ -1,9 +1,10 @@
 //! Per-tenant concurrency limits, acquired before a limit that all tenants share.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 
 use kelson_model::object::Namespace;
+use parking_lot::Mutex;
 use tokio::sync::Semaphore;
 
 /// One semaphore per top-level namespace. A tenant can create tokens and child namespaces at will,
@@ -29,7 +30,7 @@ impl TenantLimit {
 
     /// The same, by the tenant's name.
     pub(crate) fn for_tenant(&self, tenant: &str) -> Arc<Semaphore> {
-        let mut in_use = self.in_use.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut in_use = self.in_use.lock();
         in_use.retain(|_, semaphore| semaphore.strong_count() > 0);
         in_use
             .get(tenant)

@@ -1,12 +1,13 @@
 //! A member's trusted CAs and CA keys, and the TLS dialer for connections between members.
 
-use std::sync::{Arc, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
+use std::sync::Arc;
 
 use kelson_model::id::{Digest, Index};
 use kelson_trust::{
     Addresses, CaBundle, CertificateAuthority, ClientTls, ParseAddressError, PinnedSigner,
     Protocol, TrustDirectory, TrustError,
 };
+use parking_lot::{RwLock, RwLockReadGuard, RwLockWriteGuard};
 use tokio::sync::{Mutex, MutexGuard, Notify, watch};
 use tonic::transport::Channel;
 
@@ -87,13 +88,11 @@ impl MemberTrust {
     }
 
     fn read_cas(&self) -> RwLockReadGuard<'_, CaSet> {
-        let cas = self.inner.cas.read();
-        cas.unwrap_or_else(PoisonError::into_inner)
+        self.inner.cas.read()
     }
 
     fn write_cas(&self) -> RwLockWriteGuard<'_, CaSet> {
-        let cas = self.inner.cas.write();
-        cas.unwrap_or_else(PoisonError::into_inner)
+        self.inner.cas.write()
     }
 
     /// The CAs that this member currently trusts.

@@ -2,11 +2,11 @@
 //! heartbeats.
 
 use std::collections::BTreeSet;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use kelson_model::id::AgentId;
 use kelson_model::session::SessionEnd;
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::{Semaphore, SemaphorePermit};
 use tokio::time::{Instant, sleep, sleep_until};
 
@@ -55,11 +55,11 @@ impl Default for AttachLimiter {
 
 impl AttachLimiter {
     fn lock(&self) -> MutexGuard<'_, BTreeSet<AgentId>> {
-        self.agents.lock().unwrap_or_else(PoisonError::into_inner)
+        self.agents.lock()
     }
 
     fn quiet_at(&self) -> MutexGuard<'_, Instant> {
-        self.quiet_at.lock().unwrap_or_else(PoisonError::into_inner)
+        self.quiet_at.lock()
     }
 
     /// Waits for a permit. ID 0 stands for any agent without an ID.

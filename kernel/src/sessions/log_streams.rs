@@ -2,11 +2,11 @@
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use bytes::Bytes;
 use kelson_model::id::AgentId;
 use kelson_proto::v1;
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::mpsc;
 
 /// The flow-control window, in chunks.
@@ -79,7 +79,7 @@ pub(crate) struct LogStreams {
 
 impl LogStreams {
     fn lock(&self) -> MutexGuard<'_, BTreeMap<u64, LogStream>> {
-        self.streams.lock().unwrap_or_else(PoisonError::into_inner)
+        self.streams.lock()
     }
 
     /// Opens a stream and returns its request ID and receiver.

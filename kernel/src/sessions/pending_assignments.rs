@@ -1,9 +1,9 @@
 //! Tracks the assignments that have not been sent on a session.
 
 use std::collections::BTreeSet;
-use std::sync::{Mutex, PoisonError};
 
 use kelson_model::id::{Index, TaskId};
+use parking_lot::Mutex;
 use tokio::sync::Notify;
 
 /// Beyond this many tasks, the full list is sent.
@@ -54,15 +54,14 @@ impl PendingAssignments {
     }
 
     fn change(&self, change: impl FnOnce(&mut AssignmentChanges)) {
-        change(&mut self.changes.lock().unwrap_or_else(PoisonError::into_inner));
+        change(&mut self.changes.lock());
         self.wake.notify_one();
     }
 
     /// Waits for changes and takes them all.
     pub(crate) async fn take(&self) -> AssignmentChanges {
         loop {
-            let changes =
-                std::mem::take(&mut *self.changes.lock().unwrap_or_else(PoisonError::into_inner));
+            let changes = std::mem::take(&mut *self.changes.lock());
             if changes != AssignmentChanges::default() {
                 return changes;
             }

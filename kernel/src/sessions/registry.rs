@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use kelson_model::agent::AgentState;
@@ -13,6 +13,7 @@ use kelson_proto::v1::agent_message::Message as Up;
 use kelson_proto::v1::kernel_message::Message as Down;
 use kelson_proto::{Streams, v1};
 use kelson_state::record::Agent;
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::{mpsc, watch};
 use tokio::time::Instant;
 use tonic::Status;
@@ -217,10 +218,7 @@ impl Session {
     /// Records a request to move, unless the agent attached or was asked within the last lease.
     /// That way, agents that cannot move do not use up the moves.
     pub(crate) fn try_request_move(&self, lease: Duration) -> bool {
-        let mut last_move_request = self
-            .last_move_request
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner);
+        let mut last_move_request = self.last_move_request.lock();
         let is_due = last_move_request.elapsed() >= lease;
         if is_due {
             *last_move_request = Instant::now();
@@ -259,17 +257,11 @@ impl Session {
     }
 
     fn touch(&self) {
-        *self
-            .last_heartbeat
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner) = Instant::now();
+        *self.last_heartbeat.lock() = Instant::now();
     }
 
     fn last_heartbeat(&self) -> Instant {
-        *self
-            .last_heartbeat
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
+        *self.last_heartbeat.lock()
     }
 }
 
@@ -292,7 +284,7 @@ pub(crate) struct Sessions {
 
 impl Sessions {
     fn lock(&self) -> MutexGuard<'_, BTreeMap<AgentId, Arc<Session>>> {
-        self.by_agent.lock().unwrap_or_else(PoisonError::into_inner)
+        self.by_agent.lock()
     }
 
     /// Registers a session. Of an agent's two sessions the older is closed, regardless of arrival

@@ -7,10 +7,10 @@
 //! overshoot by one entry, which is charged normally.
 
 use std::collections::BTreeMap;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use kelson_scheduler_api::SeatId;
+use parking_lot::{Mutex, MutexGuard};
 use tokio::time::Instant;
 
 /// The fixed cost of an entry.
@@ -48,7 +48,7 @@ impl Debts {
 
 impl MessageRateLimiter {
     fn lock(&self) -> MutexGuard<'_, Debts> {
-        self.debts.lock().unwrap_or_else(PoisonError::into_inner)
+        self.debts.lock()
     }
 
     /// Whether a seat's tasks may send a message now.

@@ -1,12 +1,13 @@
 //! Encodes task templates for agents and caches them, since many tasks share one.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use kelson_model::id::{Index, WorkloadId};
 use kelson_model::restart::RestartPolicy;
 use kelson_model::template::{File, TaskTemplate};
 use kelson_state::{RestartPolicies, State, TaskRef};
+use parking_lot::{Mutex, MutexGuard};
 
 use crate::storage::blob_store::BlobStore;
 
@@ -30,7 +31,7 @@ pub(crate) struct TemplateCache(Arc<Mutex<EncodedTemplates>>, Arc<Mutex<Policies
 
 impl TemplateCache {
     fn lock(&self) -> MutexGuard<'_, EncodedTemplates> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 }
 
@@ -64,7 +65,7 @@ impl TemplateEncoder {
         state: &State,
         task: TaskRef<'_>,
     ) -> (Option<RestartPolicy>, Option<String>) {
-        let mut cache = self.cache.1.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut cache = self.cache.1.lock();
         if cache.len() > MAX_CACHED {
             cache.clear();
         }

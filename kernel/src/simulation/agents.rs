@@ -5,7 +5,7 @@
 //! valid.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 
 use kelson_model::agent::AgentState;
@@ -15,6 +15,7 @@ use kelson_proto::v1::agent_message::Message as Up;
 use kelson_proto::v1::agents_client::AgentsClient;
 use kelson_proto::v1::kernel_message::Message as Down;
 use kelson_state::State;
+use parking_lot::Mutex;
 use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 use tokio_stream::wrappers::UnboundedReceiverStream;
@@ -55,13 +56,13 @@ struct LeaseState {
 impl Leases {
     fn renew(&self, agent: AgentId, end: Instant) {
         context::count("renewed");
-        let mut known = self.0.lock().unwrap();
+        let mut known = self.0.lock();
         known.expiries.insert(agent, end);
         known.check();
     }
 
     fn observe(&self, state: &State) {
-        let mut known = self.0.lock().unwrap();
+        let mut known = self.0.lock();
         if state.index <= known.index {
             return;
         }
@@ -132,7 +133,7 @@ pub(super) async fn run_agent(world: Arc<World>, node: u8, tracks_leader: bool) 
 
 /// The nodes that consider themselves the leader.
 fn leaders(world: &World) -> Vec<u8> {
-    let open = world.live.lock().unwrap();
+    let open = world.live.lock();
     let living = open.iter();
     let leading = living.filter(|(_, (kernel, _))| kernel.member().is_leader());
     leading.map(|(node, _)| *node).collect()

@@ -2,7 +2,7 @@
 //! nodes.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use kelson_model::object::Namespace;
@@ -11,6 +11,7 @@ use kelson_model::request::{Request, SetNamespace, Submission};
 use kelson_model::time::ClusterTime;
 use kelson_state::Reply;
 use kelson_testkit::registers::Registers;
+use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 
@@ -65,7 +66,7 @@ impl World {
     }
 
     fn live(&self) -> Option<LiveNode> {
-        let live = self.live.lock().unwrap_or_else(PoisonError::into_inner);
+        let live = self.live.lock();
         let nodes: Vec<u8> = live.keys().copied().collect();
         live.get(&one_of(&nodes)?).cloned()
     }
@@ -81,7 +82,7 @@ impl World {
     }
 
     fn next(&self) -> u32 {
-        let mut next = self.next.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut next = self.next.lock();
         *next += 1;
         *next
     }
@@ -175,7 +176,7 @@ async fn write(world: &World, number: u64, client: &str, sequence: u64) -> bool 
         world.network.note(("write", weight, answer.is_some()));
         match answer {
             Some(Reply::Done { index, .. }) => {
-                let mut written = world.written.lock().unwrap_or_else(PoisonError::into_inner);
+                let mut written = world.written.lock();
                 let before = written.insert(index.0, weight);
                 assert_eq!(before, None, "entry {index} was given for two requests");
                 operation.done();

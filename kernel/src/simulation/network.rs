@@ -4,13 +4,14 @@ use std::collections::BTreeMap;
 use std::future::Future;
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::pin::Pin;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::Duration;
 use std::{fmt, io};
 
 use http::Uri;
 use hyper_util::rt::TokioIo;
+use parking_lot::Mutex;
 use tokio::io::{AsyncReadExt, AsyncWriteExt, DuplexStream, ReadHalf, WriteHalf, duplex, split};
 use tokio::sync::{mpsc, watch};
 use tokio::time::{Instant, sleep};
@@ -81,10 +82,6 @@ struct Shared {
     has_steps: bool,
 }
 
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
-}
-
 /// The address of a node, such as `m2:1` for the second.
 pub(super) fn address(node: u8) -> String {
     format!("m{node}:1")
@@ -117,13 +114,16 @@ impl SimNetwork {
             *now += 1;
             incarnation = *now;
         });
-        lock(&self.shared.listeners).insert(node, (incarnation, listener));
+        self.shared
+            .listeners
+            .lock()
+            .insert(node, (incarnation, listener));
         ((node, incarnation), connections)
     }
 
     /// Disconnects a node and breaks all its connections.
     pub(super) fn unplug(&self, node: u8) {
-        lock(&self.shared.listeners).remove(&node);
+        self.shared.listeners.lock().remove(&node);
         self.shared
             .incarnations
             .send_modify(|incarnations| *incarnations.entry(node).or_default() += 1);
@@ -154,7 +154,7 @@ impl SimNetwork {
     /// Adds an event to the trace at the current virtual time.
     pub(super) fn note(&self, what: impl Hash + fmt::Debug) {
         let at = self.shared.began.elapsed();
-        (at, &what).hash(&mut *lock(&self.shared.trace));
+        (at, &what).hash(&mut *self.shared.trace.lock());
         if self.shared.has_steps {
             println!("| {at:?} {what:?}");
         }
@@ -162,7 +162,7 @@ impl SimNetwork {
 
     /// A hash of the run's events.
     pub(super) fn trace(&self) -> u64 {
-        lock(&self.shared.trace).finish()
+        self.shared.trace.lock().finish()
     }
 
     fn is_alive(&self, (node, incarnation): Incarnation) -> bool {
@@ -173,7 +173,7 @@ impl SimNetwork {
         // The handshake takes one round trip.
         self.pass(from.0, to, Traffic::Call).await;
         self.pass(to, from.0, Traffic::Response).await;
-        let listener = lock(&self.shared.listeners).get(&to).cloned();
+        let listener = self.shared.listeners.lock().get(&to).cloned();
         let refused = || io::Error::from(io::ErrorKind::ConnectionRefused);
         let (incarnation, listener) = listener
             .filter(|_| self.is_alive(from))

@@ -2,7 +2,7 @@
 //! Every acknowledged write must be applied exactly once, and all states must be equal.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use kelson_model::id::MemberId;
@@ -265,11 +265,7 @@ impl Cluster {
 
     /// Publishes the running nodes to clients.
     fn publish_live_nodes(&mut self) {
-        let mut open = self
-            .world
-            .live
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner);
+        let mut open = self.world.live.lock();
         open.clear();
         for node in &self.nodes {
             if let Some(running) = &node.running {
@@ -580,7 +576,7 @@ impl Cluster {
             .unwrap_or_else(|fault| panic!("{fault}"));
         self.network.note(hashes[0].to_string());
         check_counter(&states[0]);
-        check_writes(&states[0], &self.world.written.lock().unwrap());
+        check_writes(&states[0], &self.world.written.lock());
         let mut counts = context::take_counts();
         counts.insert("answered".to_owned(), judged.answered as u64);
         Outcome {

@@ -4,7 +4,6 @@
 //! *Invariant:* its incremental view equals the real state across leader changes.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Mutex;
 
 use kelson_model::framework::{Description, KindDescription, Limits};
 use kelson_model::id::{Digest, TaskId};
@@ -14,6 +13,7 @@ use kelson_scheduler_api::{
     ComponentLoadError, Demand, ForkTurns, Op, Operation, Placement, Problem, SchedulerHost,
     SeatId, TaskRow, TurnError, TurnOutcome, TurnRequest, WorkloadRow,
 };
+use parking_lot::Mutex;
 use serde_json::json;
 
 use crate::support::{NoFork, talker};
@@ -121,7 +121,7 @@ impl SchedulerHost for SimScheduler {
     }
     fn turn(&self, request: &TurnRequest) -> Result<TurnOutcome, TurnError> {
         let all = request.view.all_rows();
-        let mut instances = self.instances.lock().unwrap();
+        let mut instances = self.instances.lock();
         let known = instances.entry(request.seat.clone()).or_insert_with(|| {
             context::count("restored");
             all.tasks.iter().map(|row| (row.id, row.clone())).collect()
@@ -146,7 +146,7 @@ impl SchedulerHost for SimScheduler {
         Ok(String::new())
     }
     fn drop_instance(&self, seat: &SeatId) {
-        self.instances.lock().unwrap().remove(seat);
+        self.instances.lock().remove(seat);
     }
     fn fork(&self) -> Box<dyn ForkTurns + '_> {
         Box::new(NoFork)

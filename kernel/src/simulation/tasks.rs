@@ -4,12 +4,12 @@
 //! forgotten or missing from a list.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Mutex;
 
 use kelson_proto::v1;
 use kelson_proto::v1::TaskState;
 use kelson_proto::v1::assignment::Order;
 use kelson_proto::v1::kernel_message::Message as Down;
+use parking_lot::Mutex;
 
 use super::scheduler::TASKS_PER_AGENT;
 use kelson_kernel_runtime::simulation::context::{self, one_of};
@@ -25,9 +25,9 @@ pub(super) struct Ledger {
 impl Ledger {
     fn start(&self, task: u64, spec: &v1::TaskSpec) {
         context::count("started");
-        let is_new = self.started.lock().unwrap().insert(task);
+        let is_new = self.started.lock().insert(task);
         assert!(is_new, "task {task} is started twice");
-        let mut running = self.running.lock().unwrap();
+        let mut running = self.running.lock();
         let slot = (spec.namespace.clone(), spec.slot);
         let other = running.iter().find(|(_, other)| **other == slot);
         assert_eq!(other, None, "task {task} is started beside it");
@@ -36,7 +36,7 @@ impl Ledger {
 
     /// The running tasks.
     pub(super) fn running(&self) -> Vec<u64> {
-        self.running.lock().unwrap().keys().copied().collect()
+        self.running.lock().keys().copied().collect()
     }
 }
 
@@ -121,7 +121,7 @@ impl Tasks {
 
     fn set(&mut self, task: u64, state: TaskState, ledger: &Ledger) {
         if state != TaskState::Running {
-            ledger.running.lock().unwrap().remove(&task);
+            ledger.running.lock().remove(&task);
         }
         self.states.insert(task, state);
         self.unacked.insert(task, false);

@@ -8,10 +8,10 @@ use std::fmt::Write;
 use std::ops::RangeInclusive;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Output};
-use std::sync::Mutex;
 use std::time::Duration;
 
 use kelson_testkit::programs::build_preload;
+use parking_lot::Mutex;
 
 use super::run::{FAILURE_MODES, idle, run};
 
@@ -97,7 +97,7 @@ fn random_faults_lose_and_duplicate_no_acknowledged_write_and_states_converge() 
     let seen = Mutex::new(BTreeMap::<String, u64>::new());
     let work = || {
         loop {
-            let Some(seed) = next.lock().unwrap().next() else {
+            let Some(seed) = next.lock().next() else {
                 return;
             };
             let output = run_in_subprocess(seed, &fixed_random, false);
@@ -112,7 +112,7 @@ fn random_faults_lose_and_duplicate_no_acknowledged_write_and_states_converge() 
             println!("seed {seed}: {counts}");
             let counts: BTreeMap<String, u64> = serde_json::from_str(counts).unwrap();
             for (what, count) in counts {
-                *seen.lock().unwrap().entry(what).or_default() += count;
+                *seen.lock().entry(what).or_default() += count;
             }
         }
     };
@@ -120,7 +120,7 @@ fn random_faults_lose_and_duplicate_no_acknowledged_write_and_states_converge() 
         scope.spawn(work);
         scope.spawn(work);
     });
-    let seen = seen.into_inner().unwrap();
+    let seen = seen.into_inner();
     let is_missing = |what: &&str| seen.get(*what).is_none_or(|count| *count == 0);
     let missing: Vec<&str> = EXERCISED.into_iter().filter(is_missing).collect();
     // A short, explicit seed range need not cover every event.

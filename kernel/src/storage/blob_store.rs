@@ -5,11 +5,12 @@ use std::fs::{self, File};
 use std::io;
 use std::io::{Read, Seek, SeekFrom, Write};
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use kelson_model::id::{Digest, Digester};
+use parking_lot::{Mutex, MutexGuard};
 
 /// Largest blob, in bytes.
 pub const MAX_BLOB: u64 = 64 << 20;
@@ -94,9 +95,7 @@ impl BlobStore {
     }
 
     fn access_times(&self) -> MutexGuard<'_, AccessTimes> {
-        self.access_times
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
+        self.access_times.lock()
     }
 
     fn failed(path: &Path) -> impl FnOnce(io::Error) -> BlobError + use<> {

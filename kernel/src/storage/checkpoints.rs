@@ -1,11 +1,12 @@
 //! Hashes the state at checkpoints, which are the same log positions on every member.
 
 use std::collections::VecDeque;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use kelson_state::State;
 use kelson_state::codec::{StateHash, TableHashes};
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::watch;
 use tokio::task::spawn_blocking;
 use tokio::time::timeout;
@@ -51,7 +52,7 @@ impl Default for Checkpoints {
 
 impl Checkpoints {
     fn retained(&self) -> MutexGuard<'_, Retained> {
-        self.retained.lock().unwrap_or_else(PoisonError::into_inner)
+        self.retained.lock()
     }
 
     /// Retains the state if the entry at `next` crosses a checkpoint. The state's own index is not

@@ -1,7 +1,6 @@
 //! A sandbox whose components are words, and frameworks made of them.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::mpsc::Receiver;
 
@@ -17,6 +16,7 @@ use kelson_scheduler_api::{
     SeatId, TurnError, TurnOutcome, TurnRequest,
 };
 use kelson_state::Reply;
+use parking_lot::Mutex;
 use serde_json::{Value, json};
 
 use super::NoFork;
@@ -51,13 +51,13 @@ impl SchedulerHost for Talker {
         let (verb, name) = (words.next().unwrap(), words.next().unwrap());
         let text = "x".repeat(words.next().unwrap().parse().unwrap());
         if verb == "hang" {
-            let hanging = self.hanging.lock().unwrap().take();
+            let hanging = self.hanging.lock().take();
             let _ = hanging.map(|hanging| hanging.recv());
         }
         if verb == "fail" {
             return Err(ComponentLoadError::BadDescription(text));
         }
-        self.loaded.lock().unwrap().insert(digest.clone());
+        self.loaded.lock().insert(digest.clone());
         Ok(Description {
             name: name.to_lowercase(),
             version: "1".to_owned(),
@@ -74,7 +74,7 @@ impl SchedulerHost for Talker {
         })
     }
     fn unload(&self, component: &Digest) {
-        self.loaded.lock().unwrap().remove(component);
+        self.loaded.lock().remove(component);
     }
     fn validate(&self, _: &Digest, _: &str, _: &str) -> Result<Vec<Problem>, TurnError> {
         Ok(Vec::new())
@@ -89,7 +89,7 @@ impl SchedulerHost for Talker {
         }
         let changed = request.changed.workloads.iter();
         let turn = (request.seat.clone(), changed.map(|row| row.id).collect());
-        self.turns.lock().unwrap().push(turn);
+        self.turns.lock().push(turn);
         let rows = request.view.all_rows();
         let launch = |offer: &Offer| Operation {
             group: 0,

@@ -1,9 +1,10 @@
 //! Checks a component's header, imports and exports, and links it for instantiation.
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use kelson_model::framework::{Description, Limits};
 use kelson_scheduler_api::{ComponentLoadError, SharedBytes};
+use parking_lot::{Mutex, MutexGuard};
 use wasmtime::Engine;
 use wasmtime::component::types::ComponentItem;
 use wasmtime::component::{Component, HasSelf, Linker};
@@ -61,9 +62,7 @@ pub(crate) enum Residence {
 impl LoadedScheduler {
     /// The idle validation instances.
     pub(crate) fn validators(&self) -> MutexGuard<'_, Vec<Instance>> {
-        self.validators
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
+        self.validators.lock()
     }
 }
 

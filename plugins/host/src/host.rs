@@ -2,8 +2,8 @@
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use kelson_model::framework::{Description, Limits, LogLevel, SeatUsage};
@@ -14,6 +14,7 @@ use kelson_scheduler_api::{
     ComponentLoadError, ForkTurns, LogLine, Problem, RecordingFormat, SchedulerHost, SeatId,
     SharedBytes, StandbyInstance, TurnError, TurnOutcome, TurnRequest,
 };
+use parking_lot::{Mutex, MutexGuard};
 use wasmtime::Engine;
 use wasmtime::component::Component;
 
@@ -153,9 +154,7 @@ impl WasmHost {
     }
 
     fn components(&self) -> MutexGuard<'_, BTreeMap<Digest, Arc<ComponentSlot>>> {
-        self.components
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
+        self.components.lock()
     }
 
     fn slot(&self, digest: &Digest) -> Arc<ComponentSlot> {
@@ -169,7 +168,7 @@ impl WasmHost {
     ) -> Result<Arc<LoadedScheduler>, TurnError> {
         let failed = |message| TurnError::Failed { call, message };
         let place = self.components().get(digest).cloned().unwrap_or_default();
-        let mut residence = place.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut residence = place.lock();
         match &*residence {
             Residence::Absent => Err(failed(format!("the component {digest} is not loaded"))),
             Residence::InMemory(loaded) => Ok(Arc::clone(loaded)),
@@ -193,7 +192,7 @@ impl WasmHost {
         kept: Option<&SharedBytes>,
     ) -> Result<Description, ComponentLoadError> {
         let place = self.slot(digest);
-        let mut residence = place.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut residence = place.lock();
         match (&*residence, kept) {
             (Residence::InMemory(loaded), _) => return Ok(loaded.description.clone()),
             (Residence::OnDisk { description, .. }, Some(_)) => return Ok(description.clone()),
@@ -282,7 +281,7 @@ impl WasmHost {
 
     /// Discards the retained scheduler logs.
     pub fn clear_logs(&self) {
-        *self.logs.lock().unwrap_or_else(PoisonError::into_inner) = LogStore::default();
+        *self.logs.lock() = LogStore::default();
     }
 
     /// Also returns the text of the description.
@@ -436,7 +435,7 @@ impl WasmHost {
         logs: Vec<(LogLevel, String)>,
         failure: Option<&TurnError>,
     ) {
-        let mut kept = self.logs.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut kept = self.logs.lock();
         kept.append(request, logs, failure);
     }
 }
@@ -577,7 +576,7 @@ impl SchedulerHost for WasmHost {
     }
 
     fn log_lines(&self, framework: &ObjectKey, namespace: Option<&Namespace>) -> Vec<LogLine> {
-        let kept = self.logs.lock().unwrap_or_else(PoisonError::into_inner);
+        let kept = self.logs.lock();
         kept.for_framework(framework, namespace)
     }
 

@@ -2,9 +2,10 @@
 //! restore.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use kelson_scheduler_api::{Pairs, RecordingFormat, SeatId, TurnError, TurnOutcome, TurnRecorder};
+use parking_lot::{Mutex, MutexGuard};
 
 /// Maximum number of seats recorded at a time.
 const MAX_SEATS: usize = 4;
@@ -31,7 +32,7 @@ struct SeatRecording {
 
 impl Recordings {
     fn all(&self) -> MutexGuard<'_, BTreeMap<SeatId, SeatRecording>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 
     /// Starts recording a seat, or stops with `None`. Returns false if too many seats are being

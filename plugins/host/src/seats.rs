@@ -1,10 +1,11 @@
 //! An LRU cache of warm instances, one per seat.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use kelson_model::id::Digest;
 use kelson_scheduler_api::{SeatId, StandbyInstance};
+use parking_lot::{Mutex, MutexGuard};
 
 use crate::instance::WarmInstance;
 
@@ -38,7 +39,7 @@ impl Seats {
     }
 
     fn slots(&self) -> MutexGuard<'_, Slots> {
-        self.slots.lock().unwrap_or_else(PoisonError::into_inner)
+        self.slots.lock()
     }
 
     /// Starts a call on a seat. If one is already in progress, the lease has no instance and stores

@@ -1,11 +1,11 @@
 //! Accumulates the resource usage of each seat's turns, for reporting.
 
 use std::collections::BTreeMap;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use kelson_model::framework::SeatUsage;
 use kelson_scheduler_api::{SeatId, TurnRequest};
+use parking_lot::{Mutex, MutexGuard};
 
 use crate::limits;
 
@@ -24,7 +24,7 @@ pub(crate) struct Usage(Mutex<BTreeMap<SeatId, SeatUsage>>);
 
 impl Usage {
     fn seats(&self) -> MutexGuard<'_, BTreeMap<SeatId, SeatUsage>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 
     pub(crate) fn add(&self, request: &TurnRequest, used: &TurnUsage, took: Duration) {

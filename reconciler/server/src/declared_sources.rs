@@ -2,7 +2,7 @@
 //! notifications, and any member can receive their webhooks.
 
 use std::collections::BTreeSet;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
@@ -28,6 +28,7 @@ use kelson_reconciler::{
 use kelson_state::State;
 use kelson_state::command::{Command, RecordNotified};
 use kelson_trust::{Dialer, Plaintext};
+use parking_lot::Mutex;
 use tokio::net::TcpListener;
 use tokio::sync::{Notify, mpsc, watch};
 
@@ -306,10 +307,7 @@ struct PendingWebhooks {
 
 impl PendingWebhooks {
     fn add(&self, source: &str) {
-        let sources = self.sources.lock();
-        sources
-            .unwrap_or_else(PoisonError::into_inner)
-            .insert(source.to_owned());
+        self.sources.lock().insert(source.to_owned());
         self.wakeup.notify_one();
     }
 
@@ -318,8 +316,7 @@ impl PendingWebhooks {
     async fn forward<F: Future<Output = ()>>(&self, submit: impl Fn(String) -> F) {
         loop {
             self.wakeup.notified().await;
-            let sources =
-                std::mem::take(&mut *self.sources.lock().unwrap_or_else(PoisonError::into_inner));
+            let sources = std::mem::take(&mut *self.sources.lock());
             for source in sources {
                 submit(source).await;
             }

@@ -1,7 +1,7 @@
 //! Validates manifests with a member's loaded schedulers and secret keys.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use kelson_kernel::Kernel as Member;
@@ -11,6 +11,7 @@ use kelson_model::secret::{KeyView, SecretName};
 use kelson_model::spec::Spec;
 use kelson_reconciler::{Problem, UnusableSecret, Validator, change_baseline};
 use kelson_scheduler_api::SchedulerHost;
+use parking_lot::Mutex;
 use tokio::runtime::Handle;
 use tokio::sync::watch;
 use tokio::time::timeout_at;
@@ -45,8 +46,7 @@ impl FrameworkValidator {
             false => COMPONENT_LOAD_TIMEOUT,
         };
         let deadline = {
-            let deadlines = self.deadlines.lock();
-            let mut deadlines = deadlines.unwrap_or_else(PoisonError::into_inner);
+            let mut deadlines = self.deadlines.lock();
             let begin = || tokio::time::Instant::now() + limit;
             *deadlines.entry(component.clone()).or_insert_with(begin)
         };

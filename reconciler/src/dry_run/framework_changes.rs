@@ -3,7 +3,7 @@
 //! or rejected.
 
 use std::collections::BTreeSet;
-use std::sync::{Arc, PoisonError, RwLock};
+use std::sync::Arc;
 
 use kelson_model::certification::CertificationRequirement;
 use kelson_model::code::Code;
@@ -22,6 +22,7 @@ use kelson_reconciler_core::manifest::{
 };
 use kelson_reconciler_core::observed::Observed;
 use kelson_trust::check_certified;
+use parking_lot::RwLock;
 use serde::Deserialize as _;
 
 use crate::load::desired::{DesiredState, LoadOptions, Loader};
@@ -135,10 +136,7 @@ impl<'a> SourceChecker<'a> {
     ) -> Result<(PredictedSource, Vec<FrameworkRow>), SourceError> {
         let (source, validator, loader) = (self.source, &self.validator, &mut self.loader);
         let components = &validator.components;
-        *validator
-            .rows
-            .write()
-            .unwrap_or_else(PoisonError::into_inner) = frameworks.clone();
+        *validator.rows.write() = frameworks.clone();
         loader.select(overlay.map(str::to_owned));
         let (mut kinds, mut errors) = kinds::compile_kinds(&frameworks);
         let mut desired = loader.load(source, &kinds)?;
@@ -164,10 +162,7 @@ impl<'a> SourceChecker<'a> {
         }
         simulation.drop_unused();
         if simulation.rows != frameworks || !simulation.described.is_empty() {
-            *validator
-                .rows
-                .write()
-                .unwrap_or_else(PoisonError::into_inner) = simulation.rows.clone();
+            *validator.rows.write() = simulation.rows.clone();
             loader.invalidate_components(&simulation.described);
             (kinds, errors) = kinds::compile_kinds(&simulation.rows);
             desired = loader.load(source, &kinds)?;
@@ -487,7 +482,7 @@ impl Validator for SandboxValidator {
     }
 
     fn component(&self, kind: &str) -> Option<Digest> {
-        let rows = self.rows.read().unwrap_or_else(PoisonError::into_inner);
+        let rows = self.rows.read();
         rows.iter().find_map(|row| {
             let mut kinds = row.description.as_ref()?.kinds.iter();
             kinds.find(|described| described.kind == kind)?;

@@ -1,6 +1,6 @@
 //! Maps a function over a slice in parallel, on all CPUs.
 
-use std::sync::{Mutex, PoisonError};
+use parking_lot::Mutex;
 
 /// The number of items that a thread takes at a time. Fewer do not justify starting a thread.
 const CHUNK_SIZE: usize = 16;
@@ -13,7 +13,7 @@ pub(crate) fn parallel_map<T: Sync, R: Send>(items: &[T], work: impl Fn(&T) -> R
         _ => std::thread::available_parallelism().map_or(1, |cpus| count.min(cpus.get())),
     };
     let parts = Mutex::new(items.chunks(CHUNK_SIZE).enumerate());
-    let take = || parts.lock().unwrap_or_else(PoisonError::into_inner).next();
+    let take = || parts.lock().next();
     let run = || {
         let mut done = Vec::new();
         while let Some((index, part)) = take() {

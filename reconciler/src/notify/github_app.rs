@@ -1,9 +1,9 @@
 //! The installation tokens of a GitHub App.
 
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use kelson_trust::Secret;
+use parking_lot::{Mutex, MutexGuard};
 use serde_json::{Value, json};
 use tokio::time::Instant;
 
@@ -26,7 +26,7 @@ pub(super) struct InstallationToken(Mutex<Option<Cached>>);
 
 impl InstallationToken {
     fn lock(&self) -> MutexGuard<'_, Option<Cached>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 
     /// A token for the repository of a session, whose own token is the JWT of `app`.

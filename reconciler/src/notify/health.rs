@@ -1,13 +1,14 @@
 //! What the tasks of a notifier share: the failing receivers and the firing alerts.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use kelson_model::alert::AlertSeverity;
 use kelson_model::config::ReceiverFailure;
 use kelson_model::history::{Happening, Outcome};
 use kelson_model::object::ObjectKey;
 use kelson_model::text::truncate;
+use parking_lot::{Mutex, MutexGuard};
 
 /// Maximum length of a receiver's name, which comes from git, and of an error.
 const MAX_NAME_LENGTH: usize = 100;
@@ -26,7 +27,7 @@ struct Inner {
 
 impl Health {
     fn lock(&self) -> MutexGuard<'_, Inner> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 
     pub(super) fn record_failure(&self, receiver: &str, source: &str, error: &str) {

@@ -12,7 +12,7 @@
 //! again. Then, or when a response is lost, a receiver gets a duplicate.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use kelson_backoff::Backoff;
@@ -23,6 +23,7 @@ use kelson_model::id::Revision;
 use kelson_model::text::truncate;
 use kelson_reconciler_core::template::{DEFAULT, fill};
 use kelson_trust::Fetcher;
+use parking_lot::Mutex;
 use tokio::sync::{OnceCell, mpsc};
 use tokio::task::{AbortHandle, JoinSet, spawn_blocking};
 use tokio::time::{Instant, sleep, sleep_until};
@@ -137,7 +138,7 @@ impl Notifier {
     /// Cancels the held commits that are no longer the tip of their source. No event reports a
     /// branch that was reset to the applied commit.
     pub fn cancel_withdrawn<'a>(&self, tip_of: impl Fn(&str) -> Option<&'a Revision>) {
-        let mut pending = self.pending.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut pending = self.pending.lock();
         for (update, event) in pending.withdraw(tip_of) {
             self.send(vec![update], &event);
         }
@@ -145,7 +146,7 @@ impl Notifier {
 
     fn record(&self, recipients: &[Recipient], event: &Happening) -> Vec<Update> {
         self.health.record_event(event);
-        let mut pending = self.pending.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut pending = self.pending.lock();
         pending.record(recipients, event)
     }
 

@@ -2,13 +2,13 @@
 
 use std::collections::BTreeMap;
 use std::path::Path;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use kelson_model::declared::{Git, Verify};
 use kelson_model::id::Revision;
 use kelson_model::quantity::{Bytes, Millis};
 use kelson_reconciler_core::manifest::{FieldViolation, Location, Selector, check_git};
+use parking_lot::{Mutex, MutexGuard};
 
 use super::directories::RemoteDirectories;
 use super::error::RemoteError;
@@ -262,7 +262,7 @@ impl Remote {
     }
 
     fn cache(&self) -> MutexGuard<'_, ResultCache> {
-        self.cache.lock().unwrap_or_else(PoisonError::into_inner)
+        self.cache.lock()
     }
 
     async fn access(&self) -> Result<Access<'_>, RemoteError> {

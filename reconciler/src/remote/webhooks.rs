@@ -13,8 +13,8 @@
 
 use std::collections::BTreeMap;
 use std::convert::Infallible;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -29,6 +29,7 @@ use kelson_model::declared::Git;
 use kelson_model::secret::SecretRef;
 use kelson_reconciler_core::manifest::is_credential_name;
 use kelson_trust::{ConnectionLimiter, Secret};
+use parking_lot::{Mutex, MutexGuard};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::task::JoinSet;
 
@@ -157,7 +158,7 @@ impl WebhookServer {
                 return REFUSED;
             }
         };
-        let mut seen = self.seen.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut seen = self.seen.lock();
         if !seen.is_new(source, &proof, now) {
             return (StatusCode::OK, "duplicate delivery\n");
         }
@@ -238,8 +239,6 @@ impl WebhookServer {
     }
 
     fn secret_cache(&self) -> MutexGuard<'_, BTreeMap<String, CachedSecret>> {
-        self.secret_cache
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
+        self.secret_cache.lock()
     }
 }

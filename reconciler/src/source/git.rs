@@ -1,11 +1,12 @@
 //! Reads a branch of a local repository from its object database.
 
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 use bytes::Bytes;
 use git2::{ErrorCode, ObjectType, Repository};
 use kelson_model::id::Revision;
+use parking_lot::Mutex;
 
 use super::commits::{MAX_SPEC_BYTES, revision_of, tree_of, truncate_summary};
 use super::entries::{CommitTree, paths_below};
@@ -265,8 +266,8 @@ impl GitSource {
         self.state().cache.trees_read
     }
 
-    fn state(&self) -> std::sync::MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    fn state(&self) -> parking_lot::MutexGuard<'_, State> {
+        self.state.lock()
     }
 
     /// Runs an operation on the repository, reopening it first if it was replaced.

@@ -7,12 +7,13 @@ use std::io::Read;
 use std::os::unix::ffi::OsStrExt;
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
-use std::sync::{Arc, Mutex, PoisonError};
 
 use bytes::Bytes;
 use git2::{ObjectType, Oid, Repository};
 use kelson_model::id::Revision;
+use parking_lot::Mutex;
 
 use super::entries::{Entries, Entry, drop_harmless_links, paths_below};
 use super::error::SourceError;
@@ -197,7 +198,7 @@ impl WorkTree {
         let Some(repository) = &self.repository else {
             return false;
         };
-        let repository = repository.lock().unwrap_or_else(PoisonError::into_inner);
+        let repository = repository.lock();
         let query = if is_directory {
             format!("{path}/")
         } else {
@@ -264,13 +265,13 @@ impl ManifestSource for WorkTree {
 
     fn files(&self) -> Result<Arc<Listing>, SourceError> {
         let (listing, contents) = self.list(self.directory().to_owned())?;
-        *self.contents.lock().unwrap_or_else(PoisonError::into_inner) = contents;
+        *self.contents.lock() = contents;
         Ok(listing)
     }
 
     fn files_in(&self, directory: &str) -> Result<Arc<Listing>, SourceError> {
         let (listing, more) = self.list(normalised(directory)?)?;
-        let mut contents = self.contents.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut contents = self.contents.lock();
         contents.extend(more);
         Ok(listing)
     }
@@ -284,7 +285,7 @@ impl ManifestSource for WorkTree {
     }
 
     fn read(&self, file: &TreeFile) -> Result<Bytes, SourceError> {
-        let contents = self.contents.lock().unwrap_or_else(PoisonError::into_inner);
+        let contents = self.contents.lock();
         contents
             .get(&file.blob)
             .cloned()

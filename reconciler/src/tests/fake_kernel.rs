@@ -2,7 +2,7 @@
 //! runs no tasks.
 
 use std::collections::{BTreeMap, VecDeque};
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
 use bytes::Bytes;
 use futures_util::{StreamExt as _, stream};
@@ -18,6 +18,7 @@ use kelson_model::principal::Principal;
 use kelson_model::request::{Accept, Answer, Refusal, Request, Stage};
 use kelson_model::source::{self, Pruned, Release, SourceRecord};
 use kelson_model::time::WallTime;
+use parking_lot::Mutex;
 use serde_json::{Value, json};
 use tokio::sync::watch;
 
@@ -161,12 +162,12 @@ impl Kernel {
 
     /// Reads the state.
     pub(super) fn inspect<T>(&self, at: impl FnOnce(&State) -> T) -> T {
-        at(&self.state.lock().unwrap())
+        at(&self.state.lock())
     }
 
     pub(super) fn change<T>(&self, change: impl FnOnce(&mut State) -> T) -> T {
         let (answer, version) = {
-            let mut state = self.state.lock().unwrap();
+            let mut state = self.state.lock();
             let answer = change(&mut state);
             (answer, state.index + state.epoch * 1_000_000)
         };
@@ -341,13 +342,13 @@ impl Kernel {
 
     /// Injects a failure into the next request of a type.
     pub(super) fn inject_failure(&self, request: &'static str, failure: InjectedFailure) {
-        let mut state = self.state.lock().unwrap();
+        let mut state = self.state.lock();
         state.mishaps.entry(request).or_default().push_back(failure);
     }
 
     /// Runs a callback when the next request of a type arrives, before it is applied.
     pub(super) fn on(&self, request: &'static str, run: impl FnOnce() + Send + 'static) {
-        let mut state = self.state.lock().unwrap();
+        let mut state = self.state.lock();
         state.on_request.insert(request, Box::new(run));
     }
 
@@ -358,7 +359,7 @@ impl Kernel {
 
     fn execute(&self, request: Request) -> Result<Answer, PortError> {
         let name = name_of(&request);
-        let first = self.state.lock().unwrap().on_request.remove(name);
+        let first = self.state.lock().on_request.remove(name);
         if let Some(run) = first {
             run();
         }
@@ -367,7 +368,7 @@ impl Kernel {
             detail: "lost on purpose".to_owned(),
         };
         let failure = {
-            let mut state = self.state.lock().unwrap();
+            let mut state = self.state.lock();
             state
                 .mishaps
                 .get_mut(name)
@@ -624,7 +625,7 @@ impl KernelPort for Kernel {
     }
 
     fn submit_by(&self, author: &str, request: Request) -> PortFuture<'_, Answer> {
-        self.state.lock().unwrap().authors.push(author.to_owned());
+        self.state.lock().authors.push(author.to_owned());
         self.submit(request)
     }
 

@@ -2,7 +2,7 @@
 
 use std::collections::VecDeque;
 use std::pin::Pin;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -13,6 +13,7 @@ use kelson_model::principal::Principal;
 use kelson_model::request::{Answer, Confirm, Refusal, Request, Submission};
 use kelson_proto::v1;
 use kelson_proto::v1::kernel_server::{Kernel, KernelServer};
+use parking_lot::Mutex;
 use tokio::net::TcpListener;
 use tokio_stream::wrappers::TcpListenerStream;
 use tonic::{Response, Status, Streaming};
@@ -45,7 +46,7 @@ impl Flaky {
 }
 
 fn count_down(times: &Mutex<u32>) -> bool {
-    let mut times = times.lock().unwrap();
+    let mut times = times.lock();
     let is_left = *times > 0;
     *times = times.saturating_sub(1);
     is_left
@@ -61,7 +62,7 @@ impl Kernel for Flaky {
         &self,
         _: tonic::Request<v1::BeginRequest>,
     ) -> Result<Response<v1::Beginning>, Status> {
-        let since = u64::try_from(self.asked.lock().unwrap().len()).unwrap();
+        let since = u64::try_from(self.asked.lock().len()).unwrap();
         Ok(Response::new(v1::Beginning {
             cluster: "test".to_owned(),
             since,
@@ -76,7 +77,7 @@ impl Kernel for Flaky {
         let answers = request.into_inner().map(move |request| {
             let submission: Submission = serde_json::from_str(&request?.submission_json).unwrap();
             let index = Index(submission.sequence);
-            flaky.asked.lock().unwrap().push(submission);
+            flaky.asked.lock().push(submission);
             if flaky.breaks() {
                 return Err(Status::unavailable("broken on purpose"));
             }
@@ -103,13 +104,13 @@ impl Kernel for Flaky {
         request: tonic::Request<v1::WatchRequest>,
     ) -> Result<Response<Self::WatchStream>, Status> {
         let resume = request.into_inner().resume;
-        self.resumed.lock().unwrap().push(resume);
+        self.resumed.lock().push(resume);
         let row = |kind: &str, json: &str| v1::WatchRow {
             kind: kind.to_owned(),
             key: "k".to_owned(),
             json: json.to_owned(),
         };
-        let script = self.scripts.lock().unwrap().pop_front();
+        let script = self.scripts.lock().pop_front();
         let batch = script.unwrap_or_else(|| v1::WatchBatch {
             index: resume + 5,
             restart: resume == 0,
@@ -138,7 +139,7 @@ impl Kernel for Flaky {
         }
         let digest = Digest::of(&content).to_string();
         let size = u64::try_from(content.len()).unwrap();
-        *self.stored.lock().unwrap() = content;
+        *self.stored.lock() = content;
         Ok(Response::new(v1::BlobStored { digest, size }))
     }
 
@@ -184,13 +185,13 @@ fn request() -> Request {
 #[tokio::test]
 async fn an_unanswered_request_is_resent_with_the_same_sequence() {
     let flaky = Flaky::default();
-    *flaky.breaks.lock().unwrap() = 2;
+    *flaky.breaks.lock() = 2;
     let address = serve(&flaky).await;
     let kernel = GrpcKernel::new(dialer(&address), Principal::reconciler());
     for _ in 0..2 {
         kernel.submit(request()).await.unwrap();
     }
-    let asked = flaky.asked.lock().unwrap();
+    let asked = flaky.asked.lock();
     let sequences: Vec<u64> = asked.iter().map(|it| it.sequence).collect();
     assert_eq!(sequences, [1, 1, 1, 2]);
     assert!(
@@ -205,19 +206,19 @@ async fn a_forgotten_client_starts_a_new_session_unless_its_request_may_have_bee
     let flaky = Flaky::default();
     let address = serve(&flaky).await;
     let kernel = GrpcKernel::new(dialer(&address), Principal::reconciler());
-    *flaky.forgets.lock().unwrap() = 1;
+    *flaky.forgets.lock() = 1;
     let answer = kernel.submit(request()).await.unwrap();
     assert!(matches!(answer, Answer::Done { .. }), "{answer:?}");
     // The first answer is lost, so it is unknown whether the request was applied.
-    *flaky.breaks.lock().unwrap() = 1;
-    *flaky.forgets.lock().unwrap() = 1;
+    *flaky.breaks.lock() = 1;
+    *flaky.forgets.lock() = 1;
     let answer = kernel.submit(request()).await.unwrap();
     let Answer::Refused(refusal) = answer else {
         panic!("{answer:?}")
     };
     assert_eq!(refusal.code, Code::ClientExpired);
     kernel.submit(request()).await.unwrap();
-    let asked = flaky.asked.lock().unwrap();
+    let asked = flaky.asked.lock();
     let sequences: Vec<u64> = asked.iter().map(|it| it.sequence).collect();
     assert_eq!(sequences, [1, 1, 2, 2, 1]);
     let since: Vec<u64> = asked.iter().map(|it| it.since.0).collect();
@@ -240,7 +241,7 @@ async fn a_watch_resumes_from_its_last_token_and_ignores_unknown_rows() {
         .map(|row| (row.kind, row.json.is_some()))
         .collect();
     assert_eq!(rows, [(RowKind::Task, true), (RowKind::Object, false)]);
-    assert_eq!(flaky.resumed.lock().unwrap()[..3], [0, 5, 10]);
+    assert_eq!(flaky.resumed.lock()[..3], [0, 5, 10]);
 }
 
 #[tokio::test]
@@ -252,7 +253,7 @@ async fn a_watch_that_breaks_during_a_snapshot_restarts_it() {
         current,
         ..v1::WatchBatch::default()
     };
-    flaky.scripts.lock().unwrap().extend([
+    flaky.scripts.lock().extend([
         batch(7, true, true),
         // The kernel cannot resume the watch, and only half of the snapshot arrives.
         batch(7, true, false),
@@ -262,19 +263,19 @@ async fn a_watch_that_breaks_during_a_snapshot_restarts_it() {
     let kernel = GrpcKernel::new(dialer(&address), Principal::reconciler());
     let batches: Vec<_> = kernel.watch(&RowKind::ALL).take(4).collect().await;
     assert_eq!(batches.len(), 4);
-    assert_eq!(flaky.resumed.lock().unwrap()[..4], [0, 7, 0, 9]);
+    assert_eq!(flaky.resumed.lock()[..4], [0, 7, 0, 9]);
 }
 
 #[tokio::test]
 async fn a_large_blob_arrives_whole_although_the_connection_breaks() {
     let flaky = Flaky::default();
-    *flaky.breaks.lock().unwrap() = 1;
+    *flaky.breaks.lock() = 1;
     let address = serve(&flaky).await;
     let kernel = GrpcKernel::new(dialer(&address), Principal::reconciler());
     let content: Vec<u8> = (0..1_000_000_u32).map(|n| (n % 251) as u8).collect();
     let digest = kernel.put_blob(Bytes::from(content.clone())).await.unwrap();
     assert_eq!(digest, Digest::of(&content));
-    assert_eq!(*flaky.stored.lock().unwrap(), content);
+    assert_eq!(*flaky.stored.lock(), content);
     let missing = kernel.missing_blobs(vec![digest.clone()]).await.unwrap();
     assert_eq!(missing, [digest]);
 }

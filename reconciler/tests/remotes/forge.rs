@@ -4,7 +4,7 @@ use std::convert::Infallible;
 use std::os::fd::OwnedFd;
 use std::path::PathBuf;
 use std::process::Command;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::SystemTime;
 
 use bytes::Bytes;
@@ -19,6 +19,7 @@ use kelson_model::quantity::Millis;
 use kelson_model::time::WallTime;
 use kelson_testkit::programs::{Package, build_preload};
 use kelson_trust::{CertificateAuthority, Identity, Listener, ListenerLimits, ServerTls};
+use parking_lot::Mutex;
 use tokio::io::AsyncWriteExt as _;
 use tokio::net::TcpListener;
 
@@ -80,7 +81,7 @@ impl Forge {
 
     /// The paths and bodies of the requests since the last call.
     pub(crate) fn requests(&self) -> String {
-        std::mem::take(&mut *self.requests.lock().unwrap()).join("\n")
+        std::mem::take(&mut *self.requests.lock()).join("\n")
     }
 }
 
@@ -92,7 +93,7 @@ async fn answer(
     let (head, body) = request.into_parts();
     let body = body.collect().await.unwrap().to_bytes();
     let line = format!("{} {}", head.uri, String::from_utf8_lossy(&body));
-    log.lock().unwrap().push(line);
+    log.lock().push(line);
     let header = |name: &str| head.headers.get(name).map_or("", |it| it.to_str().unwrap());
     let path = head.uri.path().trim_start_matches('/');
     let (door, path) = path.split_once('/').unwrap();

@@ -1,7 +1,7 @@
 //! Requests as forges send them, and as strangers do.
 
 use std::net::SocketAddr;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::SystemTime;
 
 use futures_util::future::BoxFuture;
@@ -12,6 +12,7 @@ use kelson_reconciler::remote::{
     RemoteDirectories, SourceSecretOpener, WebhookSources, serve_webhooks,
 };
 use kelson_trust::{Plaintext, Secret};
+use parking_lot::Mutex;
 use proptest::prelude::*;
 use tempfile::TempDir;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
@@ -55,7 +56,7 @@ impl WebhookSources for Bell {
         if source.ends_with("/sealed") {
             let named = SecretRef {
                 secret_ref: "hook".to_owned(),
-                digest: Some(Digest::of(self.file.lock().unwrap().as_bytes())),
+                digest: Some(Digest::of(self.file.lock().as_bytes())),
             };
             return Some(Git {
                 webhook_secret: Some(named),
@@ -76,7 +77,7 @@ impl WebhookSources for Bell {
     }
 
     fn trigger_fetch(&self, source: &str) {
-        self.rings.lock().unwrap().push(source.to_owned());
+        self.rings.lock().push(source.to_owned());
     }
 }
 
@@ -121,7 +122,7 @@ impl Listening {
     }
 
     fn rings(&self) -> Vec<String> {
-        std::mem::take(&mut self.bell.rings.lock().unwrap())
+        std::mem::take(&mut self.bell.rings.lock())
     }
 }
 
@@ -181,7 +182,7 @@ async fn a_secret_of_the_repository_signs_webhooks_and_a_new_value_counts_at_onc
     hooks.post(source, OF_GITHUB, BODY).await;
     hooks.post(source, &token, BODY).await;
     assert_eq!(hooks.rings(), [source; 2]);
-    *hooks.bell.file.lock().unwrap() = "changed";
+    *hooks.bell.file.lock() = "changed";
     let answer = hooks.post(source, &token, BODY).await;
     assert!(answer.starts_with("HTTP/1.1 403"), "{answer}");
 }

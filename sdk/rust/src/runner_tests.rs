@@ -306,7 +306,7 @@ fn what_is_asked_for_together_has_a_group_of_its_own() {
     }
     turn.launch(1, 1, 0, 5, &offer);
     assert_eq!(turn.operations(), 6);
-    turn.flush(&mut Stated::default()).unwrap();
+    turn.flush(&mut DemandSync::default()).unwrap();
     let mut stage = stage;
     let groups: Vec<u32> = stage.take().launches.iter().map(|row| row.group).collect();
     assert_eq!(groups, [0, 0, 1, 1, 2, 2]);
@@ -351,7 +351,7 @@ fn a_task_gets_the_variables_that_it_is_launched_with_and_no_others() {
     let offer = crate::rows::Offer::default();
     turn.launch(1, 1, 0, 0, &offer);
     turn.launch_with(1, 1, 0, 1, &offer, &[("RANK", "1"), ("PEERS", "a:1")]);
-    turn.flush(&mut Stated::default()).unwrap();
+    turn.flush(&mut DemandSync::default()).unwrap();
     let launches = stage.take().launches;
     let environments: Vec<String> = launches
         .iter()
@@ -373,7 +373,7 @@ fn the_task_that_is_launched_next_takes_less_and_the_others_all_that_their_templ
     turn.launch(1, 1, 0, 2, &offer);
     let said = before - turn.bytes_left();
     assert_eq!(said, turn.bytes_of_launches(3) + 2 * 16 + 6 + 4);
-    turn.flush(&mut Stated::default()).unwrap();
+    turn.flush(&mut DemandSync::default()).unwrap();
     assert_eq!(
         stage.bytes_left(),
         before - said,
@@ -543,7 +543,7 @@ fn who_looks_at_the_room_of_a_turn_says_no_more_than_fits() {
 
 #[test]
 fn a_row_of_demand_has_a_key_of_its_own_for_as_long_as_it_is_wanted() {
-    let (mut stage, mut stated) = (Stage::default(), Stated::default());
+    let (mut stage, mut stated) = (Stage::default(), DemandSync::default());
     let mut keys = |agents: &[Option<u32>]| {
         let row = |agent: &Option<u32>| Demand {
             agent: *agent,

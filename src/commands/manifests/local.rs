@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
-use std::sync::{Arc, Mutex, OnceLock, PoisonError};
+use std::sync::{Arc, OnceLock};
 
 use anyhow::{Context as _, Result};
 use clap::Args;
@@ -19,6 +19,7 @@ use kelson_reconciler::{Components, LoadOptions, ManifestChecker, Problem};
 use kelson_reconciler_core::manifest::FRAMEWORK;
 use kelson_reconciler_server::validate_spec;
 use kelson_scheduler_api::SchedulerHost;
+use parking_lot::Mutex;
 
 use crate::exit::Failure;
 use crate::output::{eprint_line, sanitize};
@@ -155,8 +156,7 @@ impl Components for Sandbox {
     ) -> Result<Description, String> {
         let description = self.host.load(component, bytes, limits);
         let description = description.map_err(|fault| fault.to_string())?;
-        let described = self.described.lock();
-        let mut described = described.unwrap_or_else(PoisonError::into_inner);
+        let mut described = self.described.lock();
         described.insert(component.clone());
         Ok(description)
     }
@@ -183,7 +183,6 @@ impl Components for Sandbox {
         // Objects are validated in parallel, so the lock is released before the call.
         let is_described = {
             let described = self.described.lock();
-            let described = described.unwrap_or_else(PoisonError::into_inner);
             described.contains(component)
         };
         if is_described {

@@ -1,9 +1,9 @@
 //! Prints the messages of `dev` and `simulate`: as text on stderr, or as JSON lines on stdout after
 //! the ready line.
 
-use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use serde::Serialize;
 use serde_json::{Value, json};
 use tokio::sync::Notify;
@@ -113,7 +113,7 @@ impl Reporter {
     /// Writing to stdout fails.
     pub(crate) fn ready(&self, ready: &impl Serialize) -> anyhow::Result<()> {
         let mut text = format!("{}\n", serde_json::to_string(ready)?);
-        let mut buffered = self.buffered.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut buffered = self.buffered.lock();
         for line in buffered.take().into_iter().flatten() {
             text.push_str(&json_line(&line)?);
         }
@@ -121,7 +121,7 @@ impl Reporter {
     }
 
     fn queue(&self, line: Value) {
-        let mut buffered = self.buffered.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut buffered = self.buffered.lock();
         match buffered.as_mut() {
             Some(buffered) => buffered.push(line),
             // A write error has nowhere to be reported.

@@ -3,9 +3,10 @@
 use std::fs::File;
 use std::io::Read;
 use std::process::{Child, Stdio};
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
 use kelson_testkit::{Cli, Look, wait_for};
+use parking_lot::Mutex;
 use rustix::pty::{OpenptFlags, ioctl_tiocgptpeer, openpt, unlockpt};
 use rustix::termios::{Winsize, tcsetwinsize};
 use serde_json::{Value, json};
@@ -61,7 +62,7 @@ impl Terminal {
         std::thread::spawn(move || {
             let mut buffer = [0; 4096];
             while let Ok(count @ 1..) = reader.read(&mut buffer) {
-                shown.lock().unwrap().extend(&buffer[..count]);
+                shown.lock().extend(&buffer[..count]);
             }
         });
         Self {
@@ -73,7 +74,7 @@ impl Terminal {
 
     /// Waits for a string, and returns the whole output.
     pub(crate) fn shows(&self, text: &str) -> String {
-        let read = || String::from_utf8_lossy(&self.screen.lock().unwrap()).into_owned();
+        let read = || String::from_utf8_lossy(&self.screen.lock()).into_owned();
         until(read, |screen| screen.contains(text))
     }
 

@@ -9,8 +9,8 @@
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
-use std::sync::{Mutex, PoisonError};
 
+use parking_lot::Mutex;
 use todc_utils::linearizability::WGLChecker;
 use todc_utils::linearizability::history::{Action, History};
 use todc_utils::specifications::Specification;
@@ -86,7 +86,7 @@ impl Registers {
     }
 
     fn ask(&self, name: &str, call: Call) -> Asked<'_> {
-        let mut noted = self.inner.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut noted = self.inner.lock();
         let number = noted.calls;
         noted.calls += 1;
         let history = noted.by_name.entry(name.to_owned()).or_default();
@@ -104,7 +104,7 @@ impl Registers {
     /// # Errors
     /// The first register whose answers no order of its calls explains.
     pub fn judge(&self) -> Result<Judged, NotLinearizable> {
-        let noted = self.inner.lock().unwrap_or_else(PoisonError::into_inner);
+        let noted = self.inner.lock();
         let mut judged = Judged::default();
         for (name, history) in &noted.by_name {
             let answered = history
@@ -139,22 +139,14 @@ impl Asked<'_> {
 
     /// Notes that it was refused, and has certainly not happened.
     pub fn refused(self) {
-        let mut noted = self
-            .registers
-            .inner
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner);
+        let mut noted = self.registers.inner.lock();
         if let Some(history) = noted.by_name.get_mut(&self.name) {
             history.retain(|(number, ..)| *number != self.number);
         }
     }
 
     fn answer(self, call: Call) {
-        let mut noted = self
-            .registers
-            .inner
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner);
+        let mut noted = self.registers.inner.lock();
         if let Some(history) = noted.by_name.get_mut(&self.name) {
             history.push((self.number, Moment::Answered, call));
         }

@@ -6,7 +6,7 @@
 //! rebound host names are rejected. Assets come from the cluster, so they match its API.
 
 use std::io;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 use axum::extract::{Request, State};
 use axum::http::{HeaderMap, HeaderName, StatusCode, header};
@@ -18,6 +18,7 @@ use kelson_api_client::Address;
 use kelson_model::code::Code;
 use kelson_model::tunnel::BEARER_PREFIX;
 use kelson_trust::Secret;
+use parking_lot::Mutex;
 use serde::Deserialize;
 use serde_json::{Value, json};
 use tokio::net::TcpListener;
@@ -104,7 +105,7 @@ async fn redeem(
     State(proxy): State<Arc<Proxy>>,
     Json(link): Json<Link>,
 ) -> Result<Json<Value>, WebError> {
-    let mut code = proxy.code.lock().unwrap_or_else(PoisonError::into_inner);
+    let mut code = proxy.code.lock();
     if *code != Secret::new(link.code) {
         return Err(
             WebError::login_failed("this link is invalid or was already used")

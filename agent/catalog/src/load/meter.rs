@@ -3,20 +3,17 @@
 use std::collections::BTreeMap;
 use std::mem::{replace, take};
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 
 use kelson_model::discovery::ScopedName;
 use kelson_model::id::TaskId;
 use kelson_model::load::{Load, Pacing, ServiceLoad};
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::Notify;
 use tokio::sync::futures::Notified;
 use tokio::time::Instant;
 
 use super::reports::LoadMeters;
-
-pub(super) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
-}
 
 /// Counts the requests of a service, and reports them while it is autoscaled.
 ///
@@ -135,7 +132,7 @@ impl ServiceMeter {
 
     /// Returns the number of held requests.
     pub fn held(&self) -> u64 {
-        lock(&self.counts).held
+        self.counts.lock().held
     }
 
     /// Counts a new request.
@@ -166,7 +163,7 @@ impl ServiceMeter {
 
     /// Locks the counts, and has the next report read them.
     pub(super) fn edit(self: &Arc<Self>) -> MutexGuard<'_, Counts> {
-        let mut counts = lock(&self.counts);
+        let mut counts = self.counts.lock();
         if self.is_autoscaled()
             && !replace(&mut counts.is_listed, true)
             && let Some(node) = self.node.upgrade()
@@ -178,7 +175,7 @@ impl ServiceMeter {
 
     /// Records a change of its service.
     pub(super) fn update(self: &Arc<Self>, pacing: Option<Pacing>) {
-        let mut counts = lock(&self.counts);
+        let mut counts = self.counts.lock();
         counts.pacing = pacing.unwrap_or_default();
         let is_autoscaled = pacing.is_some();
         let is_new = !self.is_autoscaled.swap(is_autoscaled, Relaxed) && is_autoscaled;
@@ -193,7 +190,7 @@ impl ServiceMeter {
 
     /// Ends a window. Also returns whether it stays listed.
     pub(super) fn take(&self) -> (ServiceLoad, bool) {
-        let mut counts = lock(&self.counts);
+        let mut counts = self.counts.lock();
         let ((total, tasks), held) = (counts.take(Instant::now()), counts.held);
         counts.is_listed = self.is_autoscaled() && total.in_flight + held > 0;
         (
@@ -248,7 +245,7 @@ impl InFlight {
 
 impl Drop for InFlight {
     fn drop(&mut self) {
-        let (mut counts, now) = (lock(&self.meter.counts), Instant::now());
+        let (mut counts, now) = (self.meter.counts.lock(), Instant::now());
         counts.total.at(now).in_flight -= self.count;
         counts.completed += u64::from(self.task.is_some() && !self.is_sample);
         self.leave(&mut counts, now);

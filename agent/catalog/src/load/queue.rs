@@ -8,17 +8,18 @@
 //! *Caveats*: only this node's requests count. A request that its endpoint refuses queues again at
 //! the end.
 
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
-use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use kelson_model::id::TaskId;
+use parking_lot::Mutex;
 use tokio::sync::Semaphore;
 use tokio::sync::futures::Notified;
 use tokio::time::{Instant, sleep, timeout_at};
 
 use super::hold::{Held, HoldTotals};
-use super::meter::{InFlight, lock};
+use super::meter::InFlight;
 use super::pacer::Pacer;
 
 /// How soon a paced request notices what is not announced: the end of pacing, or of an ejection.
@@ -77,7 +78,7 @@ impl HoldQueue {
 
     /// Adds a held request.
     pub fn join(self: &Arc<Self>, held: &Held) -> Ticket {
-        lock(&self.burst).tickets += 1;
+        self.burst.lock().tickets += 1;
         Ticket {
             queue: Arc::clone(self),
             totals: Arc::clone(&held.totals),
@@ -136,7 +137,7 @@ impl Ticket {
         mut endpoints: Vec<(TaskId, T)>,
         is_due: bool,
     ) -> Option<(TaskId, T)> {
-        let (mut burst, ready) = (lock(&self.queue.burst), endpoints.len());
+        let (mut burst, ready) = (self.queue.burst.lock(), endpoints.len());
         let counts = request.meter().edit();
         let limit = burst.pacer.limit(
             Instant::now(),
@@ -161,7 +162,7 @@ impl Ticket {
 
 impl Drop for Ticket {
     fn drop(&mut self) {
-        let mut burst = lock(&self.queue.burst);
+        let mut burst = self.queue.burst.lock();
         burst.tickets -= 1;
         if burst.tickets == 0 {
             *burst = Burst::default();

@@ -2,7 +2,7 @@
 
 use std::collections::{HashMap, VecDeque};
 use std::sync::atomic::Ordering::Relaxed;
-use std::sync::{Arc, Mutex, Weak};
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use kelson_model::discovery::ScopedName;
@@ -10,11 +10,12 @@ use kelson_model::load::{
     LoadReport, MAX_REPORTED_SERVICES, MAX_REPORTED_TASKS, MAX_WINDOW, Pacing, REPORT_INTERVAL,
     ServiceLoad,
 };
+use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tokio::time::{Instant, timeout_at};
 
 use super::hold::{Held, HoldLimits, HoldTotals};
-use super::meter::{InFlight, ServiceMeter, lock};
+use super::meter::{InFlight, ServiceMeter};
 
 /// The least time between two reports, however many services wake.
 const MIN_INTERVAL: Duration = Duration::from_millis(5);
@@ -54,7 +55,7 @@ impl LoadMeters {
         name: &ScopedName,
         pacing: Option<Pacing>,
     ) -> Arc<ServiceMeter> {
-        let mut meters = lock(&self.meters);
+        let mut meters = self.meters.lock();
         if let Some(known) = meters.get(name).and_then(Weak::upgrade) {
             return known;
         }
@@ -71,13 +72,13 @@ impl LoadMeters {
     }
 
     pub(crate) fn update(&self, name: &ScopedName, pacing: impl FnOnce() -> Option<Pacing>) {
-        if let Some(meter) = lock(&self.meters).get(name).and_then(Weak::upgrade) {
+        if let Some(meter) = self.meters.lock().get(name).and_then(Weak::upgrade) {
             meter.update(pacing());
         }
     }
 
     fn open_window(&self, change: impl FnOnce(&mut Window)) {
-        let mut window = lock(&self.window);
+        let mut window = self.window.lock();
         window.start.get_or_insert_with(Instant::now);
         change(&mut window);
         self.due.notify_waiters();
@@ -100,7 +101,7 @@ impl LoadMeters {
 
     /// Returns whether some traffic cannot be measured.
     fn is_partial(&self) -> bool {
-        lock(&self.window).is_partial
+        self.window.lock().is_partial
     }
 
     /// Returns the number of held requests.
@@ -122,7 +123,7 @@ impl LoadMeters {
     pub async fn next_report(&self) -> LoadReport {
         loop {
             let changed = self.due.notified();
-            let end = lock(&self.window).end();
+            let end = self.window.lock().end();
             match end {
                 Some(end) if end <= Instant::now() => return self.take(),
                 Some(end) => timeout_at(end, changed).await.unwrap_or_default(),
@@ -132,7 +133,7 @@ impl LoadMeters {
     }
 
     fn take(&self) -> LoadReport {
-        let (mut window, now) = (lock(&self.window), Instant::now());
+        let (mut window, now) = (self.window.lock(), Instant::now());
         let length = now.duration_since(window.start.unwrap_or(now)).as_millis();
         let length = u64::try_from(length).unwrap_or(u64::MAX).max(1);
         let count = window.listed.len().min(MAX_REPORTED_SERVICES);
@@ -145,7 +146,8 @@ impl LoadMeters {
         let (window_millis, mut tasks_left) = (length.min(MAX_WINDOW.0), MAX_REPORTED_TASKS);
         let services = Vec::from_iter(meters.into_iter().map(|meter| {
             let (mut load, stays_listed) = meter.take();
-            lock(&self.window)
+            self.window
+                .lock()
                 .listed
                 .extend(stays_listed.then_some(meter));
             load.tasks.truncate(tasks_left);

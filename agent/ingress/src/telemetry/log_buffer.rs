@@ -4,10 +4,11 @@
 //! are dropped and counted.
 
 use std::mem::take;
+use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicU64, AtomicUsize};
-use std::sync::{Arc, Mutex, PoisonError};
 
+use parking_lot::Mutex;
 use serde::Serialize;
 use tokio::sync::Notify;
 
@@ -45,7 +46,7 @@ impl LogBuffer {
 impl Pending {
     /// Adds one line, given in parts.
     pub(super) fn push(&self, buffer: &Arc<LogBuffer>, parts: &[&[u8]]) {
-        let mut lines = buffer.lines.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut lines = buffer.lines.lock();
         let capacity = lines.capacity();
         let is_full = || self.bytes.load(Relaxed) > MAX_PENDING_BYTES;
         if lines.len() > RESERVED_BYTES && is_full() {
@@ -61,19 +62,16 @@ impl Pending {
         }
         drop(lines);
         if capacity == 0 {
-            self.buffers
-                .lock()
-                .unwrap_or_else(PoisonError::into_inner)
-                .push(Arc::clone(buffer));
+            self.buffers.lock().push(Arc::clone(buffer));
             self.arrived.notify_one();
         }
     }
 
     /// Hands over each stream's lines, without holding a lock meanwhile.
     pub(super) fn drain(&self, mut write: impl FnMut(&str, &[u8])) {
-        let buffers = take(&mut *self.buffers.lock().unwrap_or_else(PoisonError::into_inner));
+        let buffers = take(&mut *self.buffers.lock());
         for buffer in buffers {
-            let lines = take(&mut *buffer.lines.lock().unwrap_or_else(PoisonError::into_inner));
+            let lines = take(&mut *buffer.lines.lock());
             buffer
                 .expected
                 .store(lines.len() + lines.len() / 4, Relaxed);

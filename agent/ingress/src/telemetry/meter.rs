@@ -3,15 +3,16 @@
 //! *Guarantees*: no label comes from a request. Counters only grow, so any number of readers can
 //! take differences at their own pace. A series expires only after its counts were recorded.
 
+use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
-use std::sync::{Arc, Mutex, PoisonError, RwLock};
 use std::time::Duration;
 
 use kelson_model::object::ObjectKey;
 use kelson_telemetry::access_log::stream_name;
 use kelson_telemetry::history::{self, Sample};
 use kelson_telemetry::{LATENCY_BOUNDS_MICROS, Outcome, Requests, latency_bucket, unix_time};
+use parking_lot::{Mutex, RwLock};
 use tokio::time::Instant;
 
 use super::log_buffer::{Fields, LogBuffer, Pending};
@@ -94,7 +95,7 @@ impl Series {
 
     /// The requests since the last call, or else for how long there have been none.
     fn sample(&self) -> Result<Requests, Duration> {
-        let mut sampled = self.sampled.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut sampled = self.sampled.lock();
         let totals = self.totals();
         let mut new = totals.since(&sampled.0);
         if new.total() == 0 {
@@ -121,10 +122,7 @@ impl Meter {
     }
 
     pub(super) fn all(&self) -> Vec<Arc<Series>> {
-        self.series
-            .read()
-            .unwrap_or_else(PoisonError::into_inner)
-            .clone()
+        self.series.read().clone()
     }
 
     /// Finds or creates a series.
@@ -138,13 +136,10 @@ impl Meter {
                 .find(|it| it.generation == generation && it.workload.as_ref() == workload)
                 .cloned()
         };
-        if let Some(found) = find(
-            &self.series.read().unwrap_or_else(PoisonError::into_inner),
-            generation,
-        ) {
+        if let Some(found) = find(&self.series.read(), generation) {
             return found;
         }
-        let mut all = self.series.write().unwrap_or_else(PoisonError::into_inner);
+        let mut all = self.series.write();
         let is_other = |it: &&Arc<Series>| {
             it.workload.as_ref() == workload && ![None, generation].contains(&it.generation)
         };
@@ -181,7 +176,7 @@ impl Meter {
 
     /// Adds the requests since the last call, and drops idle series. Returns whether any is left.
     pub(super) fn sample(&self, samples: &mut Vec<(history::Series, Sample)>) -> bool {
-        let mut all = self.series.write().unwrap_or_else(PoisonError::into_inner);
+        let mut all = self.series.write();
         let versions = Vec::from_iter(all.iter().map(|it| (it.workload.clone(), it.generation)));
         all.retain_mut(|series| {
             // Checked first: only a request that holds the series can still add to it.

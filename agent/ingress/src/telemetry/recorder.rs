@@ -4,8 +4,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
+use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use kelson_model::discovery::ScopedName;
@@ -14,6 +14,7 @@ use kelson_model::route::ROUTE;
 use kelson_telemetry::access_log::{self, Writer};
 use kelson_telemetry::history::{self, Series, Store, ended_step, until_next_step};
 use kelson_telemetry::{Requests, unix_time};
+use parking_lot::Mutex;
 use tokio::time::sleep;
 use tracing::{info, warn};
 
@@ -33,10 +34,6 @@ pub(crate) struct Recorder {
     store: Mutex<Store>,
     /// The activities whose failure has been logged.
     failing: Mutex<BTreeSet<&'static str>>,
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 impl Recorder {
@@ -59,7 +56,8 @@ impl Recorder {
             Arc::new(Meter::new(Some(key), protocol, Arc::clone(&self.pending)))
         };
         Arc::clone(
-            lock(&self.meters)
+            self.meters
+                .lock()
                 .entry((route.clone(), protocol))
                 .or_insert_with(create),
         )
@@ -70,7 +68,8 @@ impl Recorder {
             return String::new();
         }
         let meters = Vec::from_iter(
-            lock(&self.meters)
+            self.meters
+                .lock()
                 .values()
                 .chain([&self.unmatched])
                 .cloned(),
@@ -122,7 +121,7 @@ impl Recorder {
     }
 
     fn write_lines(&self) {
-        let (mut writer, mut result) = (lock(&self.writer), Ok(()));
+        let (mut writer, mut result) = (self.writer.lock(), Ok(()));
         self.pending.drain(|stream, lines| {
             if let Err(error) = writer.append(stream, lines) {
                 let count = lines.iter().filter(|it| **it == b'\n').count();
@@ -134,10 +133,10 @@ impl Recorder {
     }
 
     fn write_figures(&self, time: u64) {
-        let store = lock(&self.store);
+        let store = self.store.lock();
         let mut samples = vec![(Series::Ingress, Requests::default().into())];
         self.unmatched.sample(&mut samples);
-        lock(&self.meters).retain(|_, meter| {
+        self.meters.lock().retain(|_, meter| {
             let is_in_use = Arc::get_mut(meter).is_none();
             meter.sample(&mut samples) || is_in_use
         });
@@ -148,13 +147,16 @@ impl Recorder {
 
     /// The agent prunes the history too, but may be stopped.
     fn prune(&self) {
-        let logs = lock(&self.writer).prune(unix_time());
-        let history = lock(&self.store).prune(unix_time().as_secs(), history::MAX_BYTES);
+        let logs = self.writer.lock().prune(unix_time());
+        let history = self
+            .store
+            .lock()
+            .prune(unix_time().as_secs(), history::MAX_BYTES);
         self.report("delete old access logs or metrics", logs.and(history));
     }
 
     fn report(&self, activity: &'static str, result: io::Result<()>) {
-        let mut failing = lock(&self.failing);
+        let mut failing = self.failing.lock();
         match result {
             Err(error) if failing.insert(activity) => warn!(%error, "cannot {activity}"),
             Ok(()) if failing.remove(activity) => info!("can {activity} again"),

@@ -8,12 +8,13 @@ use std::collections::HashMap;
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::path::PathBuf;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use futures_util::stream::{FuturesUnordered, StreamExt as _};
 use hickory_proto::op::{Header, Message, MessageType, Query, ResponseCode};
 use hickory_proto::serialize::binary::{BinDecodable as _, BinDecoder};
+use parking_lot::{Mutex, MutexGuard};
 use tokio::net::{TcpStream, UdpSocket};
 use tokio::sync::Semaphore;
 use tokio::time::timeout_at;
@@ -72,7 +73,7 @@ impl Forwarder {
             Upstreams::Fixed(servers) => return servers.clone(),
             Upstreams::File { path, own } => (path, *own),
         };
-        let (at, servers) = &mut *self.loaded.lock().unwrap_or_else(PoisonError::into_inner);
+        let (at, servers) = &mut *self.loaded.lock();
         if at.is_none_or(|at| at.elapsed() > RELOAD) {
             *at = Some(Instant::now());
             match name_servers(path, own) {
@@ -84,7 +85,7 @@ impl Forwarder {
     }
 
     fn failures(&self) -> MutexGuard<'_, HashMap<SocketAddr, u32>> {
-        self.failures.lock().unwrap_or_else(PoisonError::into_inner)
+        self.failures.lock()
     }
 
     fn is_down(&self, server: &SocketAddr) -> bool {
@@ -122,10 +123,7 @@ impl Forwarder {
             asked.push(async move {
                 let result = exchange(server, &request, &packet, transport).await;
                 if result.is_ok() {
-                    failures
-                        .lock()
-                        .unwrap_or_else(PoisonError::into_inner)
-                        .remove(&server);
+                    failures.lock().remove(&server);
                 }
                 (server, result)
             });

@@ -6,7 +6,6 @@
 use std::collections::BTreeSet;
 use std::net::{IpAddr, SocketAddr};
 use std::path::{Path, PathBuf};
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 use std::{fs, io};
 
@@ -19,6 +18,7 @@ use kelson_backoff::Backoff;
 use kelson_model::id::TaskId;
 use kelson_model::policy::ENFORCEMENT_PROBLEM;
 use kelson_model::policy_check::{Flow, PolicyChange};
+use parking_lot::{Mutex, MutexGuard};
 use socket2::Socket;
 use tokio::net::TcpSocket;
 use tokio::sync::watch;
@@ -92,7 +92,7 @@ impl Enforcer {
     }
 
     fn worker(&self) -> MutexGuard<'_, Worker> {
-        self.worker.lock().unwrap_or_else(PoisonError::into_inner)
+        self.worker.lock()
     }
 
     fn table_id(&self) -> TableId {
@@ -292,7 +292,7 @@ impl BackendSockets for Enforcer {
         let Some(netns) = self.netns.as_ref().filter(|it| is_own && !it.is_host()) else {
             return Ok(TcpSocket::from_std_stream(open()?.into()));
         };
-        let mut unused = self.sockets.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut unused = self.sockets.lock();
         let socket = match unused.pop() {
             Some(socket) => socket,
             None => netns.enter(|| {

@@ -6,8 +6,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::Ipv4Addr;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 use std::{fs, io};
 
@@ -16,6 +16,7 @@ use kelson_agent_catalog::{Catalog, TunnelState};
 use kelson_agent_network::{Tunnel, TunnelSpec};
 use kelson_atomic_file::Mode;
 use kelson_model::node_health::{ConditionKind, NodeCondition};
+use parking_lot::{Mutex, MutexGuard};
 use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 use tokio::task::spawn_blocking;
@@ -391,7 +392,7 @@ impl SharedTunnel {
     }
 
     fn keeper(&self) -> MutexGuard<'_, Option<TunnelKeeper>> {
-        self.keeper.lock().unwrap_or_else(PoisonError::into_inner)
+        self.keeper.lock()
     }
 
     /// Ends all changes, and returns the keeper.

@@ -10,7 +10,7 @@ use std::io;
 use std::net::{IpAddr, Ipv4Addr};
 use std::os::fd::OwnedFd;
 use std::os::unix::fs::DirBuilderExt;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use kelson_agent_core::TaskOrder;
 use kelson_agent_network::{
@@ -21,6 +21,7 @@ use kelson_agent_proxy::{close_host_ports, open_host_ports};
 use kelson_model::id::TaskId;
 use kelson_model::template::{Protocol, Publish};
 use kelson_shim::namespaces::Handle;
+use parking_lot::Mutex;
 use rustix::process::geteuid;
 use serde::{Deserialize, Serialize};
 
@@ -119,9 +120,9 @@ impl Networks {
             return self.join_offline(order.task, original.address, rootless);
         }
         let group = sharing_key(order);
-        let _changing = group.is_some().then(|| lock(&self.changing));
+        let _changing = group.is_some().then(|| self.changing.lock());
         let is_peer = |it: &&Member| group.is_some() && it.group == group;
-        let peer = lock(&self.members).values().find(is_peer).cloned();
+        let peer = self.members.lock().values().find(is_peer).cloned();
         let mut member = match peer {
             Some(peer) => peer,
             None => self.create(order, rootless)?,
@@ -136,7 +137,7 @@ impl Networks {
                 "`publish` cannot be enforced here; install nftables and restart the agent",
             ));
         }
-        lock(&self.members).insert(order.task, member.clone());
+        self.members.lock().insert(order.task, member.clone());
         Ok(member)
     }
 
@@ -162,7 +163,7 @@ impl Networks {
             .handles
             .insert(Handle::Network, namespace.descriptor()?);
         // Registered without its network, of which nothing is published or repaired.
-        lock(&self.members).insert(task, member.clone());
+        self.members.lock().insert(task, member.clone());
         let published = Published {
             address,
             ports: Vec::new(),
@@ -228,7 +229,8 @@ impl Networks {
         };
         // A task that was declared lost may still be running with it.
         let is_taken = |address: &Ipv4Addr| {
-            lock(&self.members)
+            self.members
+                .lock()
                 .values()
                 .flat_map(|it| &it.network)
                 .any(|it| it.published.address == *address)
@@ -260,7 +262,7 @@ impl Networks {
     }
 
     pub(super) fn handles(&self, task: TaskId) -> Vec<Arc<OwnedFd>> {
-        let members = lock(&self.members);
+        let members = self.members.lock();
         let handles = members
             .get(&task)
             .map(|it| it.handles.values().cloned().collect());
@@ -268,7 +270,7 @@ impl Networks {
     }
 
     pub(super) fn publish(&self, task: TaskId) -> io::Result<()> {
-        let network = lock(&self.members).get_mut(&task).and_then(|member| {
+        let network = self.members.lock().get_mut(&task).and_then(|member| {
             member.is_published = true;
             Some((member.network.clone()?, member.is_standalone()))
         });
@@ -294,7 +296,7 @@ impl Networks {
     }
 
     pub(super) fn release(&self, task: TaskId) -> io::Result<()> {
-        let member = lock(&self.members).remove(&task).unwrap_or_default();
+        let member = self.members.lock().remove(&task).unwrap_or_default();
         match &member.network {
             Some(it) if member.is_standalone() => self.update_slirp(it.creator),
             Some(it) => {
@@ -314,7 +316,9 @@ impl Networks {
             false
         });
         let (mut standalone, mut routed) = (Vec::new(), Vec::new());
-        for (task, member) in lock(&self.members)
+        for (task, member) in self
+            .members
+            .lock()
             .iter()
             .filter(|it| it.1.network.is_some())
         {
@@ -349,7 +353,7 @@ impl Networks {
     }
 
     fn repair_standalone(&self, task: TaskId) -> io::Result<bool> {
-        let member = lock(&self.members).get(&task).cloned().unwrap_or_default();
+        let member = self.members.lock().get(&task).cloned().unwrap_or_default();
         match &member.network {
             Some(it)
                 if member.is_standalone()
@@ -362,8 +366,8 @@ impl Networks {
     }
 
     fn update_slirp(&self, creator: TaskId) -> io::Result<()> {
-        let _changing = lock(&self.changing);
-        let members = lock(&self.members);
+        let _changing = self.changing.lock();
+        let members = self.members.lock();
         let networks = members
             .values()
             .filter(|it| it.is_published && it.is_standalone())
@@ -417,7 +421,7 @@ impl Networks {
                             router.adopt(pipe);
                         }
                     }
-                    lock(&self.members).insert(task, member);
+                    self.members.lock().insert(task, member);
                 }
                 Err(error) => tracing::warn!(%task, %error, "cannot reopen the network namespace"),
             }
@@ -479,8 +483,4 @@ fn mappings(order: &TaskOrder) -> Vec<PortMapping> {
 
 fn block_on<T>(future: impl Future<Output = T>) -> T {
     tokio::runtime::Handle::current().block_on(future)
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

@@ -3,9 +3,10 @@
 use std::io;
 use std::os::fd::OwnedFd;
 use std::path::PathBuf;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use kelson_agent_network::Netns;
+use parking_lot::{Mutex, MutexGuard};
 
 use super::slirp::{self, Slirp, Start};
 use crate::isolation::Isolation;
@@ -71,8 +72,6 @@ impl Router {
     }
 
     fn keepalive(&self) -> MutexGuard<'_, Option<Arc<OwnedFd>>> {
-        self.keepalive
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
+        self.keepalive.lock()
     }
 }

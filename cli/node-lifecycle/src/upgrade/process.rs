@@ -5,7 +5,7 @@ use std::os::unix::fs::MetadataExt as _;
 use std::os::unix::process::CommandExt as _;
 use std::path::{Path, PathBuf};
 use std::process::Command;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result};
@@ -13,6 +13,7 @@ use kelson_model::cluster::ReplacementOrder;
 use kelson_model::text;
 use kelson_model::time::ClusterTime;
 use kelson_trust::TrustDirectory;
+use parking_lot::{Mutex, MutexGuard};
 use rustix::process::{Pid, WaitOptions, waitpid};
 use tracing::{info, warn};
 
@@ -154,7 +155,7 @@ impl RunningBinary {
     }
 
     fn trial(&self) -> MutexGuard<'_, Option<Trial>> {
-        self.trial.lock().unwrap_or_else(PoisonError::into_inner)
+        self.trial.lock()
     }
 
     /// Enforces the trial's deadline on a dedicated thread, since the rest of a new binary may

@@ -1,13 +1,14 @@
 //! Chooses the server for a reference: its mirrors first, then its registry.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, PoisonError, RwLock};
+use std::sync::Arc;
 
 use kelson_model::config::ConfigValues;
 use kelson_model::id::Digest;
 use kelson_trust::Secret;
 use kelson_trust::{Redactor, is_loopback_url};
 use oci_client::Reference;
+use parking_lot::RwLock;
 use reqwest::{Client, Url};
 use tokio::sync::OnceCell;
 
@@ -50,7 +51,7 @@ impl Registries {
     }
 
     fn current(&self) -> Arc<Shared> {
-        Arc::clone(&self.0.read().unwrap_or_else(PoisonError::into_inner))
+        Arc::clone(&self.0.read())
     }
 
     /// Replaces the cluster's settings in all clones. Downloads in progress continue.
@@ -66,7 +67,7 @@ impl Registries {
             cluster: entries.iter().filter_map(parse).collect(),
             ..Shared::default()
         };
-        *self.0.write().unwrap_or_else(PoisonError::into_inner) = Arc::new(shared);
+        *self.0.write() = Arc::new(shared);
     }
 
     /// The cluster's credentials for an image, which apply if it has no pull secret.

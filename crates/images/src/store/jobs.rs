@@ -6,12 +6,12 @@
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
-use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
 use kelson_backoff::Backoff;
 use kelson_model::id::Digest;
+use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, sleep_until};
 
@@ -82,7 +82,7 @@ impl Jobs {
         secret: Option<&Digest>,
         download: &dyn Fn(Reporter) -> Download,
     ) -> Result<(watch::Receiver<Status>, bool), Error> {
-        let mut jobs = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut jobs = self.0.lock();
         jobs.retain(|_, job| {
             let status = job.status.borrow();
             status

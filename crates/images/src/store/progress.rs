@@ -2,10 +2,10 @@
 
 use std::collections::BTreeMap;
 use std::fmt;
-use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 use kelson_model::id::Digest;
+use parking_lot::Mutex;
 
 /// Compressed bytes of an image's layers.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -43,7 +43,7 @@ impl<'a> Meter<'a> {
     }
 
     pub(super) fn set(&self, layer: &Digest, bytes: u64) {
-        let (reported, layers) = &mut *self.state.lock().unwrap_or_else(PoisonError::into_inner);
+        let (reported, layers) = &mut *self.state.lock();
         layers.insert(layer.clone(), bytes);
         if reported.elapsed() >= Duration::from_secs(1) {
             *reported = Instant::now();

@@ -6,10 +6,11 @@ use std::io;
 use std::ops::Bound;
 use std::os::unix::fs::FileExt;
 use std::path::PathBuf;
+use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
-use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::thread::JoinHandle;
 
+use parking_lot::{Condvar, Mutex, MutexGuard};
 use tokio::sync::{Notify, oneshot};
 
 use super::error::LogError;
@@ -136,17 +137,14 @@ impl Shared {
     }
 
     pub(super) fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 
     /// Waits for work; `None` when the log is closed and nothing is left.
     pub(crate) fn next_batch(&self) -> Option<Batch> {
         let mut state = self.state();
         while !state.is_urgent && !state.is_closing {
-            state = self
-                .wake
-                .wait(state)
-                .unwrap_or_else(PoisonError::into_inner);
+            self.wake.wait(&mut state);
         }
         self.take_batch(state)
     }
@@ -186,7 +184,7 @@ impl Shared {
         self.state().index.evict(end);
         #[cfg(feature = "testing")]
         {
-            *self.durable.lock().unwrap_or_else(PoisonError::into_inner) = end;
+            *self.durable.lock() = end;
         }
         for completion in completions {
             completion.complete(Ok(()));

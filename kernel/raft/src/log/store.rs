@@ -6,8 +6,8 @@ use std::fs;
 use std::io;
 use std::ops::{Bound, RangeBounds};
 use std::os::unix::fs::FileExt;
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::sync::{Arc, PoisonError};
 
 use futures_util::{Stream, StreamExt, stream};
 use openraft::storage::{IOFlushed, LogState, RaftLogStorage};
@@ -120,7 +120,7 @@ impl LogStore {
             .name("kelson-log".to_owned())
             .spawn(move || run_writer(&writing, &watchdog, current.0, file))
             .map_err(|source| LogError::io("starting the writer of", &directory, source))?;
-        *shared.writer.lock().unwrap_or_else(PoisonError::into_inner) = Some(writer);
+        *shared.writer.lock() = Some(writer);
         Ok(Self { shared })
     }
 
@@ -193,7 +193,7 @@ impl LogWatch {
     #[cfg(feature = "testing")]
     pub(crate) fn durable(&self) -> (u64, u64) {
         let durable = &self.shared.durable;
-        *durable.lock().unwrap_or_else(PoisonError::into_inner)
+        *durable.lock()
     }
 
     /// Waits until the log has failed permanently.
@@ -210,24 +210,13 @@ impl LogWatch {
     /// Closes the log and waits until what was queued is durable. Blocks.
     pub(crate) fn close_and_wait(&self) {
         self.shared.close();
-        let writer = self
-            .shared
-            .writer
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .take();
+        let writer = self.shared.writer.lock().take();
         if let Some(writer) = writer
             && writer.join().is_err()
         {
             tracing::error!("the writer of the log panicked");
         }
-        drop(
-            self.shared
-                .lock
-                .lock()
-                .unwrap_or_else(PoisonError::into_inner)
-                .take(),
-        );
+        drop(self.shared.lock.lock().take());
     }
 }
 

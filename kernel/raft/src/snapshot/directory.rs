@@ -4,9 +4,9 @@ use std::collections::BTreeSet;
 use std::fs::{self, File};
 use std::io::{self, BufReader, BufWriter, Read, Write};
 use std::path::{Path, PathBuf};
-use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use openraft::alias::{SnapshotMetaOf, SnapshotOf};
+use parking_lot::{Mutex, MutexGuard};
 
 use super::error::SnapshotError;
 use super::format::{
@@ -100,7 +100,7 @@ impl SnapshotDirectory {
     }
 
     fn kept(&self) -> MutexGuard<'_, Vec<StoredSnapshot>> {
-        self.kept.lock().unwrap_or_else(PoisonError::into_inner)
+        self.kept.lock()
     }
 
     /// Verifies all snapshots, oldest first, without modifying them. Blocks on I/O: reads every

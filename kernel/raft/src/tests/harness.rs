@@ -2,8 +2,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
+use parking_lot::Mutex;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::runtime::Runtime;
 use tonic::transport::Channel;
@@ -41,7 +42,6 @@ impl Dialer for ThroughProxy {
         let proxied = self
             .links
             .lock()
-            .unwrap()
             .get(&(self.own, member, lane))
             .map(|proxy| proxy.address.to_string());
         Ok(endpoint("http", proxied.as_deref().unwrap_or(address))?.connect_lazy())
@@ -123,7 +123,7 @@ impl Cluster {
         for (other, at) in others {
             for lane in LANES {
                 let (to, from) = (Proxy::start(at).await, Proxy::start(address).await);
-                let mut links = self.links.lock().unwrap();
+                let mut links = self.links.lock();
                 links.insert((id, other, lane), to);
                 links.insert((other, id, lane), from);
             }
@@ -219,13 +219,13 @@ impl Cluster {
 
     /// Changes one of the two connections from one member to another.
     pub(super) fn set_lane(&self, from: u64, to: u64, lane: Lane, link: LinkFault) {
-        let links = self.links.lock().unwrap();
+        let links = self.links.lock();
         links.get(&(from, to, lane)).unwrap().set(link);
     }
 
     /// The bytes sent from one member to another.
     pub(super) fn bytes(&self, from: u64, to: u64) -> u64 {
-        let links = self.links.lock().unwrap();
+        let links = self.links.lock();
         let bytes = |lane| {
             let bytes = &links.get(&(from, to, lane)).unwrap().bytes;
             bytes.load(std::sync::atomic::Ordering::Relaxed)
@@ -235,7 +235,7 @@ impl Cluster {
 
     /// Sets all links between a member and the others.
     pub(super) fn set_all(&self, id: u64, link: LinkFault) {
-        for ((from, to, _), proxy) in self.links.lock().unwrap().iter() {
+        for ((from, to, _), proxy) in self.links.lock().iter() {
             if *from == id || *to == id {
                 proxy.set(link);
             }
@@ -310,7 +310,7 @@ impl Cluster {
 
     /// The terms that a member has led in.
     pub(super) fn terms_of(&self, id: u64) -> Vec<u64> {
-        let leaders = self.leaders.lock().unwrap();
+        let leaders = self.leaders.lock();
         let led = leaders.iter().filter(|(_, leaders)| leaders.contains(&id));
         led.map(|(term, _)| *term).collect()
     }
@@ -320,7 +320,7 @@ impl Cluster {
         for (_, node) in std::mem::take(&mut self.nodes) {
             within(node.running.member.shutdown()).await;
         }
-        for (term, leaders) in self.leaders.lock().unwrap().iter() {
+        for (term, leaders) in self.leaders.lock().iter() {
             assert_eq!(leaders.len(), 1, "{leaders:?} led in term {term}");
         }
     }
@@ -335,12 +335,7 @@ async fn watch_leader(
     loop {
         let now = *leadership.borrow_and_update();
         if now.is_leader {
-            leaders
-                .lock()
-                .unwrap()
-                .entry(now.term)
-                .or_default()
-                .insert(id);
+            leaders.lock().entry(now.term).or_default().insert(id);
         }
         if leadership.changed().await.is_err() {
             return;

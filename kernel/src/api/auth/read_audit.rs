@@ -5,7 +5,7 @@
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use kelson_model::feature::Feature;
@@ -14,6 +14,7 @@ use kelson_model::principal::Principal;
 use kelson_state::Reply;
 use kelson_state::authz::Requester;
 use kelson_state::command::{Command, RecordAudit};
+use parking_lot::{Mutex, MutexGuard};
 use tokio::time::{Instant, timeout};
 
 use crate::handle::kernel::Kernel;
@@ -41,7 +42,7 @@ pub(crate) struct ReadAudit(Arc<Mutex<Expiries>>);
 
 impl ReadAudit {
     fn expiries(&self) -> MutexGuard<'_, Expiries> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 
     pub(crate) async fn record(&self, kernel: &Kernel, who: &Requester, read: Read) {

@@ -5,7 +5,7 @@
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use axum::Extension;
@@ -19,6 +19,7 @@ use kelson_model::text;
 use kelson_proto::v1::{self, stream_request::Request};
 use kelson_state::authz::{AccessScope, Requester};
 use kelson_state::command::{Command, RecordTaskAccess, TaskTool};
+use parking_lot::{Mutex, MutexGuard};
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 
@@ -44,7 +45,7 @@ pub(crate) struct AuditedForwards(Arc<Mutex<BTreeMap<Forward, Instant>>>);
 
 impl AuditedForwards {
     fn recent(&self) -> MutexGuard<'_, BTreeMap<Forward, Instant>> {
-        let mut all = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut all = self.0.lock();
         all.retain(|_, audited| audited.elapsed() < AUDIT_INTERVAL);
         all
     }

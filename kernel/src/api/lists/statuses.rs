@@ -3,13 +3,14 @@
 //! Computing the status of 10,000 objects takes tens of milliseconds, so requests that read the
 //! same log index share the results.
 
-use std::sync::{Arc, Mutex, OnceLock, PoisonError};
+use std::sync::{Arc, OnceLock};
 
 use kelson_model::id::Index;
 use kelson_model::object::{Health, RolloutState, Sync};
 use kelson_model::report::TaskCounts;
 use kelson_state::object::Object;
 use kelson_state::{State, report};
+use parking_lot::Mutex;
 
 /// The reasons of a progressing workload that is not making progress.
 const STALLED: [&str; 5] = [
@@ -95,7 +96,7 @@ impl StatusCache {
         if is_redacted {
             return Arc::default();
         }
-        let mut latest = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut latest = self.0.lock();
         latest.take_if(|it| it.index != state.index || it.cluster != state.cluster);
         let latest = latest.get_or_insert_with(|| Latest {
             cluster: state.cluster.clone(),

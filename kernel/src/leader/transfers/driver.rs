@@ -6,7 +6,7 @@
 //! transfer fails and they start again.
 
 use std::collections::{BTreeMap, HashMap};
-use std::sync::{Arc, Mutex, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use futures_util::future::try_join_all;
@@ -20,6 +20,7 @@ use kelson_state::State;
 use kelson_state::command::{AdvanceVolumes, Command};
 use kelson_state::lifecycle::transfers::disruption;
 use kelson_state::record::Transfer;
+use parking_lot::Mutex;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout};
@@ -264,7 +265,7 @@ impl Driver {
             return None;
         }
         let limit = {
-            let mut limits = self.limits.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut limits = self.limits.lock();
             let limit = limits
                 .get(&agent)
                 .and_then(Weak::upgrade)

@@ -2,13 +2,14 @@
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::convert::Infallible;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::join_all;
 use kelson_kernel_runtime::blocking::blocking;
 use kelson_model::discovery::ScopedName;
 use kelson_model::id::Index;
+use parking_lot::Mutex;
 use tokio::sync::{Notify, Semaphore, oneshot, watch};
 use tokio::task::AbortHandle;
 use tokio::time::{interval, sleep, timeout};
@@ -59,10 +60,6 @@ struct Registry {
 struct Inbox {
     dirty: Dirty,
     wake: Arc<Notify>,
-}
-
-fn lock(registry: &Mutex<Registry>) -> MutexGuard<'_, Registry> {
-    registry.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 impl Registry {
@@ -157,7 +154,7 @@ impl Hub {
             };
             tracing::info!(reason = failure.message(), "closing the discovery streams");
             report.send_modify(|it| *it = Err(failure.clone()));
-            let mut registry = lock(&shared);
+            let mut registry = shared.lock();
             registry.failure = Some(failure);
             registry
                 .inboxes
@@ -185,13 +182,13 @@ impl Hub {
 
     /// The recent version of the node records that has a digest.
     pub(super) fn nodes_with(&self, digest: u64) -> Option<Nodes> {
-        let versions = &lock(&self.registry).node_versions;
+        let versions = &self.registry.lock().node_versions;
         versions.iter().find(|it| it.digest == digest).cloned()
     }
 
     /// The number of proxies that should have a stream from some member.
     pub(super) fn expected_proxies(&self) -> u64 {
-        lock(&self.registry).catalog.peers.proxies
+        self.registry.lock().catalog.peers.proxies
     }
 
     /// Waits until the subscribers of a service have applied an index or closed their streams.
@@ -203,7 +200,7 @@ impl Hub {
     ) -> Result<u64, Status> {
         self.reach(index).await?;
         let (streams, answers) = {
-            let mut registry = lock(&self.registry);
+            let mut registry = self.registry.lock();
             (registry.inboxes.len(), registry.add_barriers(name))
         };
         let closed = join_all(answers)
@@ -222,7 +219,7 @@ impl Hub {
     ) -> Result<Registration, Status> {
         self.reach(index).await?;
         let wake = Arc::new(Notify::new());
-        let mut registry = lock(&self.registry);
+        let mut registry = self.registry.lock();
         registry.last_id += 1;
         let id = registry.last_id;
         let dirty = Dirty {
@@ -283,7 +280,7 @@ async fn run_indexer(
         view.mark_unchanged();
         let dirty;
         (dirty, indexer) = advance(indexer).await.map_err(stopped)?;
-        lock(registry).publish(indexer.catalog.clone(), &dirty);
+        registry.lock().publish(indexer.catalog.clone(), &dirty);
         report.send_modify(|it| *it = Ok(Some(indexer.catalog.index)));
         sleep(PACE).await;
         tokio::select! {
@@ -332,7 +329,7 @@ impl Registration {
 
     /// Adds or removes a subscription, and marks its name as changed.
     pub(super) fn set(&mut self, name: ScopedName, is_wanted: bool) {
-        let mut registry = lock(&self.hub.registry);
+        let mut registry = self.hub.registry.lock();
         if let Some(inbox) = registry.inboxes.get_mut(&self.id) {
             inbox.dirty.services.insert(name.clone());
         }
@@ -351,7 +348,7 @@ impl Registration {
 
     /// The latest catalog, and the names that have changed since the last call.
     pub(super) fn take(&self) -> Result<(Catalog, Dirty), Status> {
-        let mut registry = lock(&self.hub.registry);
+        let mut registry = self.hub.registry.lock();
         if let Some(failure) = &registry.failure {
             return Err(failure.clone());
         }
@@ -365,7 +362,7 @@ impl Registration {
 
 impl Drop for Registration {
     fn drop(&mut self) {
-        let mut registry = lock(&self.hub.registry);
+        let mut registry = self.hub.registry.lock();
         registry.inboxes.remove(&self.id);
         registry.ingresses.remove(&self.id);
         for name in std::mem::take(&mut self.names) {

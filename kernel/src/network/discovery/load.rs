@@ -9,7 +9,7 @@
 use std::collections::BTreeMap;
 use std::convert::Infallible;
 use std::mem::take;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use kelson_model::id::AgentId;
@@ -17,6 +17,7 @@ use kelson_model::load::{LoadReport, MAX_REPORTED_SERVICES, MAX_REPORTED_TASKS};
 use kelson_proto::v1::discovery_client::DiscoveryClient;
 use kelson_proto::v1::{ForwardedLoad, LoadBatch, LoadReporters};
 use kelson_state::authz::Requester;
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::Notify;
 use tokio::time::{Instant, sleep, sleep_until};
 use tonic::Status;
@@ -55,7 +56,7 @@ pub(super) struct Reporter {
 
 impl LoadForwarder {
     fn outbox(&self) -> MutexGuard<'_, Outbox> {
-        self.outbox.lock().unwrap_or_else(PoisonError::into_inner)
+        self.outbox.lock()
     }
 
     /// `claimed` counts only in a cluster without authentication.

@@ -1,7 +1,7 @@
 //! The gRPC service: reads an agent's interests and sends its changes in bounded messages.
 
 use std::pin::pin;
-use std::sync::{Arc, Mutex, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use futures_util::{StreamExt, stream};
@@ -15,6 +15,7 @@ use kelson_proto::v1::{
     ServiceVersion,
 };
 use kelson_state::authz::Requester;
+use parking_lot::Mutex;
 use tokio::sync::{SemaphorePermit, mpsc, watch};
 use tokio::time::{interval, sleep, timeout};
 use tokio_stream::wrappers::ReceiverStream;
@@ -72,7 +73,7 @@ impl DiscoveryService {
     }
 
     fn hub(&self) -> Arc<Hub> {
-        let mut shared = self.hub.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut shared = self.hub.lock();
         let running = shared.upgrade().filter(|it| it.is_running());
         let hub = running.unwrap_or_else(|| Arc::new(Hub::start(self.kernel.clone())));
         *shared = Arc::downgrade(&hub);
@@ -105,11 +106,7 @@ impl Discovery for DiscoveryService {
             .parse()
             .map_err(|_| Status::invalid_argument("invalid namespace"))?;
         let name = ScopedName { namespace, name };
-        let hub = self
-            .hub
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .upgrade();
+        let hub = self.hub.lock().upgrade();
         match hub {
             Some(hub) => self.bounded(hub.acknowledged(&name, Index(index))).await,
             None => Ok(Response::new(Acknowledged { proxies: 0 })),

@@ -4,13 +4,14 @@
 //! failing more than once a day. The controller replicates these records for the next leader.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use kelson_model::object::ObjectKey;
 use kelson_model::time::WallTime;
 use kelson_state::State;
 use kelson_state::record::{AcmeRecord, OrderFailure};
 use kelson_trust::AcmeError;
+use parking_lot::{Mutex, MutexGuard};
 
 use super::acme::Order;
 
@@ -39,7 +40,7 @@ impl OrderBackoff {
     }
 
     pub(super) fn records(&self) -> MutexGuard<'_, BTreeMap<ObjectKey, Arc<AcmeRecord>>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 
     pub(super) fn get(&self, host: &ObjectKey, directory: &str) -> Option<OrderFailure> {

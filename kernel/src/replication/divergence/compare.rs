@@ -1,11 +1,12 @@
 //! Compares this member's state hash with those of the other members.
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::join_all;
 use kelson_model::id::MemberId;
 use kelson_state::codec::{HASH_VERSION, StateHash};
+use parking_lot::Mutex;
 use tokio::task::spawn_blocking;
 use tokio::time::{sleep, timeout};
 use tonic::Status;
@@ -37,12 +38,7 @@ pub async fn run_divergence_check(kernel: Kernel) -> Result<(), DivergenceError>
     let watchdog = kernel.watchdog().register("comparison");
     let warning: Arc<Mutex<Option<String>>> = Arc::default();
     let message = Arc::clone(&warning);
-    let read = move || {
-        message
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .clone()
-    };
+    let read = move || message.lock().clone();
     kernel.watchdog().set_check("comparison", read);
     let mut newest = kernel.checkpoints().watch();
     loop {
@@ -81,7 +77,7 @@ pub async fn run_divergence_check(kernel: Kernel) -> Result<(), DivergenceError>
             tracing::error!(checkpoint = number, "{message}");
             message
         });
-        *warning.lock().unwrap_or_else(PoisonError::into_inner) = found;
+        *warning.lock() = found;
         sleep(MIN_INTERVAL).await;
     }
 }

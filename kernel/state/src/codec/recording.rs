@@ -4,7 +4,7 @@
 //! [`TurnReplayer`] rebuilds the same requests from that log. *Limits:* a component that reads more
 //! than the recorded one did gets empty answers, which the replayer reports.
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use imbl::ordmap::DiffItem;
 use kelson_model::framework::Limits;
@@ -15,6 +15,7 @@ use kelson_scheduler_api::{
     CallRow, Demand, Endpoint, Message, Offer, Op, Pairs, RecordingFormat, RefusalRow, SeatId,
     SeatRows, SeatView, Suitable, TurnError, TurnOutcome, TurnRecorder, TurnRequest,
 };
+use parking_lot::Mutex;
 
 use super::error::CodecError;
 use super::recorded_turn::{decode_value, encode_value};
@@ -86,10 +87,6 @@ struct RecordingView {
     missed: Mutex<Option<String>>,
 }
 
-fn locked<T>(value: &Mutex<T>) -> MutexGuard<'_, T> {
-    value.lock().unwrap_or_else(PoisonError::into_inner)
-}
-
 impl RecordingView {
     fn new(real: Option<Arc<dyn SeatView>>, answers: Pairs) -> Arc<Self> {
         Arc::new(Self {
@@ -102,14 +99,16 @@ impl RecordingView {
     fn answer<T: Form + Default>(&self, query: String, ask: impl FnOnce(&dyn SeatView) -> T) -> T {
         if let Some(real) = &self.real {
             let answer = ask(real.as_ref());
-            locked(&self.answers).insert(query, encode_value(&answer).into());
+            self.answers
+                .lock()
+                .insert(query, encode_value(&answer).into());
             return answer;
         }
-        let recorded = locked(&self.answers).get(&query).cloned();
+        let recorded = self.answers.lock().get(&query).cloned();
         recorded
             .and_then(|it| decode_value(&it).ok())
             .unwrap_or_else(|| {
-                locked(&self.missed).get_or_insert(query);
+                self.missed.lock().get_or_insert(query);
                 T::default()
             })
     }
@@ -171,7 +170,7 @@ impl SeatView for RecordingView {
     fn capacity_flags(&self, asked: Suitable, agents: &[(AgentId, bool)]) -> Vec<u32> {
         let query = format!("the capacity for {asked:?}");
         // A host without these bits recorded no answer.
-        if self.real.is_none() && !locked(&self.answers).contains_key(&query) {
+        if self.real.is_none() && !self.answers.lock().contains_key(&query) {
             return Vec::new();
         }
         self.answer(query, |it| it.capacity_flags(asked, agents))
@@ -190,7 +189,7 @@ impl SeatView for RecordingView {
     fn is_status_unchanged(&self, status: &Op) -> bool {
         // A status that the recorded component did not report counts as a change.
         let query = format!("{status:?}");
-        let is_known = self.real.is_some() || locked(&self.answers).contains_key(&query);
+        let is_known = self.real.is_some() || self.answers.lock().contains_key(&query);
         is_known && self.answer(query, |it| it.is_status_unchanged(status))
     }
 
@@ -262,7 +261,7 @@ impl TurnRecorder for Recorder {
             calls: request.calls,
             messages: request.messages,
             is_first: before.is_none(),
-            answers: locked(&self.view.answers).clone(),
+            answers: self.view.answers.lock().clone(),
             is_restored,
             outcome: result.clone().unwrap_or_default(),
             failure: result.as_ref().err().map(ToString::to_string),
@@ -323,7 +322,7 @@ impl TurnReplayer {
 
     /// The first query of the last request that the recording could not answer.
     pub fn missed(&self) -> Option<String> {
-        locked(&self.view.as_ref()?.missed).clone()
+        self.view.as_ref()?.missed.lock().clone()
     }
 }
 

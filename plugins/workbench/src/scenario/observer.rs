@@ -1,6 +1,6 @@
 //! Wraps the sandbox to observe turns, inject refusals and run the preemptor's turns.
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use kelson_model::framework::{Description, Limits};
 use kelson_model::id::{AgentId, Digest, TaskId};
@@ -9,6 +9,7 @@ use kelson_scheduler_api::{
     ComponentLoadError, Demand, ForkTurns, NOT_OFFERED, Op, Problem, SchedulerHost, SeatId,
     StateWrite, TurnError, TurnOutcome, TurnRequest,
 };
+use parking_lot::{Mutex, MutexGuard};
 
 use super::preemptor;
 
@@ -77,7 +78,7 @@ impl ObservedHost {
     }
 
     pub(crate) fn seen(&self) -> MutexGuard<'_, Observations> {
-        self.seen.lock().unwrap_or_else(PoisonError::into_inner)
+        self.seen.lock()
     }
 }
 

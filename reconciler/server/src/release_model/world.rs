@@ -3,7 +3,7 @@
 //! That clock advances only when no task can run and no blocking call is in progress. So after any
 //! sleep, the loops have done all that they can.
 
-use std::sync::{Arc, Mutex, MutexGuard};
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -29,6 +29,7 @@ use kelson_simulator::{Cluster, status};
 use kelson_state::codec::{SnapshotDecoder, chunks};
 use kelson_state::command::{Command, RecordBlobs, SetClock};
 use kelson_state::{Reply, State};
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::Instant;
@@ -124,7 +125,7 @@ struct Port(Arc<Mutex<Kernel>>);
 
 impl Port {
     fn kernel(&self) -> MutexGuard<'_, Kernel> {
-        self.0.lock().unwrap()
+        self.0.lock()
     }
 
     /// Returns `None` if the leader has failed.

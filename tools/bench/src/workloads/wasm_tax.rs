@@ -6,9 +6,9 @@
 //! of the two is the first in turn.
 
 use std::future::pending;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::mpsc::{Sender, channel};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use crate::{Insider, Measure, Native, Options, Placed, Report, Series, Tenant, config_alone};
@@ -25,6 +25,7 @@ use kelson_scheduler_api::{
     ComponentLoadError, ForkTurns, Problem, SchedulerHost, SeatId, TurnError, TurnOutcome,
     TurnRequest,
 };
+use parking_lot::Mutex;
 
 /// Tasks of one Service.
 const TASKS: u64 = 100;
@@ -48,10 +49,6 @@ struct Host {
     is_spoilt: AtomicBool,
 }
 
-fn locked<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
-}
-
 impl SchedulerHost for Host {
     fn turn(&self, request: &TurnRequest) -> Result<TurnOutcome, TurnError> {
         let (outcome, took) = match &self.native {
@@ -62,7 +59,7 @@ impl SchedulerHost for Host {
             }
             None => take(|| self.sandbox.turn(request)),
         };
-        *locked(&self.turns) += took;
+        *self.turns.lock() += took;
         self.is_spoilt.fetch_or(outcome.is_err(), Ordering::Relaxed);
         outcome.inspect_err(|fault| eprintln!("a turn is void: {fault}"))
     }
@@ -147,7 +144,7 @@ pub(super) fn main() -> Result<()> {
         };
         ensure!(!host.is_spoilt.load(Ordering::Relaxed), "a turn was void");
         whole.push(took?);
-        turns.push(*locked(&host.turns));
+        turns.push(*host.turns.lock());
     }
     let what = format!(
         "{services} Services of {TASKS} tasks on {agents} simulated agents, {EACH} per connection, until all run; {pairs} pairs of runs; one process, a log on disk, loopback without TLS"
@@ -195,7 +192,7 @@ async fn run(options: Options, host: &Arc<Host>, agents: usize, count: usize) ->
     for (number, name, count) in [(1, "there", count.div_ceil(10)), (2, "new", count)] {
         let (tenant, before) = (Tenant::new(name, count, TASKS)?, tally().acknowledged);
         let objects = Vec::from_iter(tenant.objects());
-        *locked(&host.turns) = Duration::ZERO;
+        *host.turns.lock() = Duration::ZERO;
         fleet.metrics().time_tasks();
         let since = insider.accept(number, &objects).await?;
         until(|| tally().acknowledged >= before + tenant.all_tasks()).await?;

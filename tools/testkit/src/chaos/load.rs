@@ -9,12 +9,13 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::BufRead;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail};
+use parking_lot::Mutex;
 use serde_json::{Value, json};
 
 use super::dice::Dice;
@@ -141,8 +142,8 @@ impl Load {
 }
 
 impl Shared {
-    fn written(&self) -> std::sync::MutexGuard<'_, BTreeMap<u64, u64>> {
-        self.written.lock().unwrap_or_else(PoisonError::into_inner)
+    fn written(&self) -> parking_lot::MutexGuard<'_, BTreeMap<u64, u64>> {
+        self.written.lock()
     }
 
     fn is_over(&self) -> bool {

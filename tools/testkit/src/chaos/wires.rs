@@ -15,10 +15,11 @@ use std::net::{Ipv4Addr, Shutdown, SocketAddrV4, TcpListener, TcpStream};
 use std::ops::Range;
 use std::os::fd::AsFd;
 use std::process::{Command, Stdio};
-use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context, Result, bail};
+use parking_lot::{Condvar, Mutex, MutexGuard};
 use rustix::thread::{LinkNameSpaceType, move_into_link_name_space};
 
 /// What a wire does to bytes that go one way.
@@ -61,7 +62,7 @@ struct Shared {
 
 impl Shared {
     fn spoiled(&self) -> MutexGuard<'_, BTreeMap<(u8, u8), Wire>> {
-        self.spoiled.lock().unwrap_or_else(PoisonError::into_inner)
+        self.spoiled.lock()
     }
 
     /// Lets a piece pass as the wire has it; `piece` numbers them.
@@ -72,8 +73,7 @@ impl Shared {
             let pause = match wire {
                 Wire::Good => return,
                 Wire::Held => {
-                    let changed = self.changed.wait(spoiled);
-                    spoiled = changed.unwrap_or_else(PoisonError::into_inner);
+                    self.changed.wait(&mut spoiled);
                     continue;
                 }
                 Wire::Slow(pause) => pause,

@@ -3,9 +3,10 @@
 use std::collections::BTreeSet;
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 use kelson_agent_network::{PortScope, is_local};
+use parking_lot::Mutex;
 use socket2::Socket;
 use tokio::sync::watch;
 
@@ -28,11 +29,7 @@ impl Dialer for Transparent {
     }
 
     fn socket(&self, client: SocketAddr, is_udp: bool) -> io::Result<Socket> {
-        let socket = self
-            .sockets
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .take(is_udp)?;
+        let socket = self.sockets.lock().take(is_udp)?;
         // The node's own programs appear as the gateway, which network policy can recognize.
         if !is_on_this_node(client) {
             socket.set_ip_transparent_v4(true)?;

@@ -4,9 +4,11 @@
 //! saturated port does not lock out the others.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
+
+use parking_lot::{Mutex, MutexGuard};
 
 use crate::vip::frontends::Frontend;
 
@@ -60,9 +62,7 @@ impl Budget {
     }
 
     fn saturated(&self) -> MutexGuard<'_, BTreeMap<Frontend, Instant>> {
-        self.saturated
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
+        self.saturated.lock()
     }
 }
 
