@@ -33,14 +33,17 @@ pub const MAX_NODES: usize = 50_000;
 pub(crate) const BYTES_PER_NODE: usize = 256;
 /// Maximum number of errors collected per file.
 pub(crate) const MAX_ERRORS: usize = 1000;
+/// Parsing does not resume once the unparsable documents of a file have this many brackets. libyaml
+/// looks ahead over a thousand nested ones, in quadratic time, before the depth can be checked.
+const MAX_FAILED_BRACKETS: usize = 20_000;
 
 /// The rules that a file is read by.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Dialect {
     Manifest,
-    /// A file of another tool. It may have tags, ambiguous scalars, several merge keys in a mapping,
-    /// and strings that continue at any indentation. Its budget is larger, but covers all its
-    /// documents.
+    /// A file of another tool. It may have tags, ambiguous scalars, several merge keys in a
+    /// mapping, and strings that continue at any indentation. Its budget is larger, but covers all
+    /// its documents.
     Foreign,
 }
 
@@ -155,7 +158,8 @@ fn build(text: &str, dialect: Dialect) -> ParsedYaml {
     let mut read = ParsedYaml::default();
     let mut first = 1;
     let mut expanded = 0;
-    while read.errors.len() < MAX_ERRORS {
+    let mut failed_brackets = 0;
+    while read.errors.len() < MAX_ERRORS && failed_brackets < MAX_FAILED_BRACKETS {
         let mut builder = Builder::new(&lines, dialect, first - 1, expanded);
         let start = lines.start(first);
         let part = text.get(start..).unwrap_or_default();
@@ -181,6 +185,8 @@ fn build(text: &str, dialect: Dialect) -> ParsedYaml {
             Some(next) if dialect == Dialect::Manifest => first = next,
             Some(_) | None => break,
         }
+        let failed = text.get(lines.start(stop.document)..lines.start(first));
+        failed_brackets += failed.unwrap_or_default().matches(['[', '{']).count();
     }
     read
 }

@@ -100,6 +100,12 @@ fn files_beyond_a_limit_or_with_an_error_are_rejected() {
 }
 
 #[test]
+fn parsing_stops_after_a_few_deeply_nested_documents() {
+    let text = format!("---\n{}\n", "[".repeat(1000)).repeat(1000);
+    assert_eq!(read(&text).errors.len(), 20);
+}
+
+#[test]
 fn a_range_covers_the_value_and_no_comment() {
     for (text, expected) in [
         ("a: é b  # note\n", "é b"),
