@@ -196,8 +196,7 @@ impl Noted {
         false
     }
 
-    /// The operations that are committed, ordered by group. A full turn loses each incomplete
-    /// group, and each write outside a group.
+    /// The committed operations, by group. A full turn loses incomplete groups and lone writes.
     fn into_whole(mut self) -> impl Iterator<Item = Operation> {
         self.recorded.sort_by_key(|(group, _)| *group);
         let (is_full, cut) = (self.is_full, self.cut);
