@@ -42,8 +42,8 @@ fn assert_pages_are_complete(address: &str) {
         assert_eq!(listed, names, "{rows}");
     }
     let unknown = [("colour", "red")];
-    let tasks: TaskList = runtime.block_on(client.list(&[], &unknown)).unwrap();
-    assert_eq!(tasks.items.len(), 3, "a rejected filter is dropped");
+    let listed = runtime.block_on(client.list::<TaskList>(&[], &unknown));
+    assert!(listed.unwrap_err().message.contains("colour"));
 }
 
 #[test]
