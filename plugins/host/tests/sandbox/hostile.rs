@@ -95,7 +95,7 @@ fn trap() {
         }) => {
             // The SDK lets a panic say what it was.
             assert!(message.contains("no place for 1"), "{message}");
-            assert!(message.contains("src/lib.rs"), "{message}");
+            assert!(message.contains("trap.rs"), "{message}");
         }
         other => assert!(matches!(other, Err(TurnError::Trapped { .. })), "{other:?}"),
     }
