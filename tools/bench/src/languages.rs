@@ -29,7 +29,7 @@ impl Keeper {
     /// Makes a project and builds it; each number has a kind and a component of its own.
     ///
     /// # Errors
-    /// The tools are not there, which `cargo xtask test` brings, or they fail.
+    /// The tools are not there, which `cargo xtask prepare` brings, or they fail.
     pub fn build(options: Options, language: &str, number: usize) -> Result<Keeper> {
         let path = programs::path_for(language)?.context("the tools are missing")?;
         let (name, home) = (format!("keeper{number}"), tempfile::tempdir()?);

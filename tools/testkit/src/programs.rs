@@ -226,7 +226,7 @@ pub struct Package {
 }
 
 impl Package {
-    /// The one that is called `name` (`redis-server`, `nginx`), which `cargo xtask test` puts under
+    /// The package `name` (`redis-server`, `nginx`), which `cargo xtask prepare` puts under
     /// `target/test-packages`; `None`, after printing why, where it could not be had.
     ///
     /// # Errors
@@ -238,7 +238,7 @@ impl Package {
             return Ok(Some(Package { root }));
         }
         let reason = std::fs::read_to_string(packages.join(format!("{name}.reason")))
-            .unwrap_or_else(|_| "it was not set up; run `cargo xtask test`".into());
+            .unwrap_or_else(|_| "it was not set up; run `cargo xtask prepare`".into());
         crate::skip(format!("the package {name} is missing: {}", reason.trim()));
         Ok(None)
     }

@@ -1,4 +1,4 @@
-//! The container tools that `cargo xtask test` unpacks.
+//! The container tools that `cargo xtask prepare` unpacks.
 
 use std::ffi::OsString;
 use std::path::PathBuf;
@@ -41,7 +41,7 @@ pub fn tool(name: &str) -> Result<PathBuf> {
     let found = std::env::split_paths(&path()?)
         .map(|it| it.join(name))
         .find(|it| it.is_file());
-    let found = found.with_context(|| format!("{name} is missing; run `cargo xtask test`"))?;
+    let found = found.with_context(|| format!("{name} is missing; run `cargo xtask prepare`"))?;
     Ok(found.canonicalize()?)
 }
 
