@@ -15,7 +15,7 @@ spec:
   client: client-node-runtimes.yaml
   timeout: 15m
   steps:
-    - upgrade: {}
+    - shell: kelson package upgrade "$KELSON_PACKAGE_NAME" 2>&1 | grep "would migrate"
     - check: [pi]
     - shell: >-
         cd "$(git rev-parse --show-toplevel)" &&

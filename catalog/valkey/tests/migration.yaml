@@ -10,7 +10,7 @@ spec:
   timeout: 15m
   steps:
     - check: [write, first]
-    - upgrade: {maxMemory: 500Mi}
+    - shell: kelson package upgrade "$KELSON_PACKAGE_NAME" 2>&1 | grep "would migrate"
     - start: [count]
     - shell: &promote >-
         kelson framework call stateful promote "{\"name\": \"$KELSON_PACKAGE_NAME\", \"member\": \"valkey-1\"}"

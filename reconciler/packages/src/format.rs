@@ -74,6 +74,9 @@ pub struct UpgradeRule {
     /// The profile that replaces each old one.
     #[serde(default)]
     pub profiles: BTreeMap<String, String>,
+    /// The profiles whose upgrade is a migration, which the user must ask for with a profile.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub migrates: Vec<String>,
     /// What the upgrade prints.
     #[serde(default)]
     pub note: Option<String>,

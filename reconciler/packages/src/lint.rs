@@ -126,7 +126,7 @@ impl Linter<'_> {
             .spec
             .upgrades
             .iter()
-            .flat_map(|it| it.profiles.values());
+            .flat_map(|it| it.profiles.values().chain(&it.migrates));
         let of_secrets = &package.spec.accepts_new_secrets;
         for profile in of_options.chain(of_rules).chain(of_secrets) {
             self.take(package.defaults(profile), SPEC_FILE);

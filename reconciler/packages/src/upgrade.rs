@@ -8,6 +8,7 @@ use serde_json::Value;
 use crate::catalog::Catalog;
 use crate::change::Change;
 use crate::error::{Cause, Error, suggestion};
+use crate::format::UpgradeRule;
 use crate::install::Builder;
 use crate::instance::Instance;
 use crate::options::{Values, text_of, variables_in};
@@ -106,6 +107,9 @@ fn apply_rules(
             new.record.profile.clone_from(profile);
         }
     }
+    if request.profile.is_none() {
+        check_no_migration(old, new, &rules)?;
+    }
     let (before, defaults) = (old.values()?, new.package.defaults(&new.record.profile)?);
     let profiles = new.package.profiles().into_iter();
     let all = profiles.map(|it| new.package.defaults(it));
@@ -124,6 +128,30 @@ fn apply_rules(
         }
     }
     Ok(rules.into_iter().filter_map(|it| it.note).collect())
+}
+
+/// Refuses an upgrade that would migrate the instance, or whose version lacks its profile.
+fn check_no_migration(old: &Instance, new: &Instance, rules: &[UpgradeRule]) -> Result<(), Error> {
+    let (name, profile, package) = (&old.name, &old.record.profile, &new.package);
+    let release = format!("{} {}", package.name, package.spec.version);
+    let profiles = package.profiles();
+    let (message, choice) = if rules.iter().any(|it| it.migrates.contains(profile)) {
+        let message =
+            format!("{release} would migrate {name} to a new form of the profile {profile}");
+        (message, profile.clone())
+    } else if profiles.contains(&new.record.profile.as_str()) {
+        return Ok(());
+    } else {
+        let message = format!("{name} has the profile {profile}, which {release} does not have");
+        (message, profiles.join(" or "))
+    };
+    let hint = format!(
+        "read about the migration in `kelson package show {} --readme`, then pass --profile \
+         {choice}; until then {name} keeps running, and you can edit its options in {}",
+        package.name,
+        old.overlay()
+    );
+    Err(Error::new(Cause::Conflict, message, hint))
 }
 
 fn check_rotation(instance: &Instance, key: &str) -> Result<(), Error> {

@@ -189,6 +189,46 @@ fn an_upgrade_rule_applies_once_and_yields_to_the_request() {
 }
 
 #[test]
+fn an_upgrade_that_migrates_is_refused_until_it_names_a_profile() {
+    let repository = installed(&catalog([package("web", &[])]), &request("web", &[]));
+    let rule = "  upgrades: [{before: 0.2.0, migrates: [dev]}]\n  options:\n";
+    let catalog = newer(&[("package.yaml", "  options:\n", rule)]);
+    let said = refusal(upgrade(&repository, &catalog, UpgradeRequest::default()));
+    assert!(
+        said.contains("would migrate web") && said.contains("--profile dev"),
+        "{said}"
+    );
+
+    let explicit = UpgradeRequest {
+        profile: Some("dev".to_owned()),
+        ..UpgradeRequest::default()
+    };
+    let migrated = repository.edited(upgrade(&repository, &catalog, explicit).unwrap().files);
+    let again = upgrade(&migrated, &catalog, UpgradeRequest::default()).unwrap();
+    assert_eq!(again.instance.record.version, "0.2.0");
+}
+
+#[test]
+fn an_upgrade_to_a_version_without_the_profile_is_refused_until_it_names_another() {
+    let mut old = package("web", &[]);
+    let dev = old["web/profiles/dev.yaml"].clone();
+    old.insert("web/profiles/small.yaml".to_owned(), dev);
+    let mut small = request("web", &[]);
+    small.profile = "small".to_owned();
+    let repository = installed(&catalog([old]), &small);
+    let said = refusal(upgrade(&repository, &newer(&[]), UpgradeRequest::default()));
+    assert!(said.contains("web has the profile small"), "{said}");
+    assert!(said.contains("--profile dev or production"), "{said}");
+
+    let explicit = UpgradeRequest {
+        profile: Some("dev".to_owned()),
+        ..UpgradeRequest::default()
+    };
+    let change = upgrade(&repository, &newer(&[]), explicit).unwrap();
+    assert_eq!(change.instance.record.profile, "dev");
+}
+
+#[test]
 fn a_value_that_an_upgrade_rule_sets_survives_a_later_change_of_profile() {
     let repository = installed(&catalog([package("web", &[])]), &request("web", &[]));
     let rule = "  upgrades: [{before: 0.2.0, set: {instances: 1}}]\n  options:\n";
