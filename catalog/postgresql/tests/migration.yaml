@@ -15,7 +15,9 @@ spec:
     - start: [keep-writing]
     - shell: sh operate.sh promote postgresql-1
     - wait: {}
-    - shell: kelson package upgrade "$KELSON_PACKAGE_NAME" 2>&1 | grep "would migrate"
+    - shell: >-
+        cd "$(git rev-parse --show-toplevel)" &&
+        kelson package upgrade "$KELSON_PACKAGE_NAME" --catalog catalog 2>&1 | grep "would migrate"
     - profile: production
     - check: [standbys, quorum, "2"]
     - check: [login, app, ours]
