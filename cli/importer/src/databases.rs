@@ -6,7 +6,7 @@
 
 use crate::text;
 use crate::workload::{Env, Task, Workload};
-use crate::yaml::{Yaml, map};
+use crate::yaml::{Fields, Yaml, map};
 
 const POSTGRES_DUMP: &str = "exec pg_dumpall\n";
 const POSTGRES_LOAD: &str = r#"export PGDATABASE=template1 LC_ALL=C
@@ -162,7 +162,7 @@ impl DatabaseBackup {
         let mount = data_mount(task, &engine.directory(task)?)?;
         let field = ["volume", "sharedVolume"]
             .into_iter()
-            .find(|it| mount.field(it) != Yaml::Absent)?;
+            .find(|it| mount.field(it) != Yaml::Null)?;
         let name = mount.field(field);
         let can_mount = |it: &&Workload| {
             it.namespace == workload.namespace && (field != "volume" || it.name == workload.name)
@@ -176,7 +176,7 @@ impl DatabaseBackup {
             {
                 // A dump would leave the volume's other directories out.
                 let part = mount.field("subPath");
-                if part != Yaml::Absent && other.field("subPath") != part {
+                if part != Yaml::Null && other.field("subPath") != part {
                     return None;
                 }
                 is_shared |= user.name != workload.name;
@@ -196,7 +196,7 @@ impl DatabaseBackup {
 
     /// The `backup` of the volume that mounts name in `field`.
     pub(crate) fn for_volume(&self, field: &str, name: &str) -> Option<Yaml> {
-        (self.field == field && self.name == name.into()).then(|| self.backup.clone())
+        (self.field == field && self.name == name).then(|| self.backup.clone())
     }
 }
 
@@ -205,7 +205,7 @@ fn data_mount(task: &Task, directory: &str) -> Option<Yaml> {
     let volumes = task.volumes.iter();
     let own = volumes.map(|it| map! {"volume" => &it.name, "path" => &it.path});
     let containing = task.mounts.iter().cloned().chain(own).filter_map(|mount| {
-        let Yaml::Text(path) = mount.field("path") else {
+        let Yaml::String(path) = mount.field("path") else {
             return None;
         };
         let rest = directory.strip_prefix(path.trim_end_matches('/'))?;
@@ -214,7 +214,7 @@ fn data_mount(task: &Task, directory: &str) -> Option<Yaml> {
     });
     containing.max_by_key(|it| it.0).map(|it| it.1).or_else(|| {
         let mut volumes = task.volumes.iter();
-        let implicit = volumes.find(|it| it.fields.field("imageVolumes") != Yaml::Absent)?;
+        let implicit = volumes.find(|it| it.fields.field("imageVolumes") != Yaml::Null)?;
         // Images of other publishers have the same names, but keep their data elsewhere.
         let image = task.image.as_ref()?.trim_start_matches("docker.io/");
         let is_official = !image.trim_start_matches("library/").contains('/');

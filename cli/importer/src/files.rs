@@ -116,7 +116,7 @@ pub(crate) fn read(
         },
         directory: None,
         mount: None,
-        fields: Yaml::Absent,
+        fields: Yaml::Null,
         at: at.clone(),
     }));
     files

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 
 use kelson_reconciler_core::manifest::decode_text;
 
-use crate::tree::{Node, Value};
+use crate::tree::Node;
 use crate::workload::Application;
 use crate::{Format, Level, Options, compose, parse};
 
@@ -106,7 +106,7 @@ fn detect(node: &Node) -> Option<Format> {
         None
     } else if has(&["kind"]) && has(&["apiVersion", "metadata"]) {
         Some(Format::Kubernetes)
-    } else if matches!(node.get("services").value(), Value::Map(_)) || has(&["include"]) {
+    } else if node.get("services").is_mapping() || has(&["include"]) {
         Some(Format::Compose)
     } else if has(&["name"]) && has(&["schedule", "parents", "command"]) && !has(&["id"]) {
         Some(Format::Chronos)
@@ -177,7 +177,7 @@ pub(crate) fn read(options: &Options, app: &mut Application) -> Vec<(Format, Nod
                     .last()
                     .is_some_and(|it: &(Format, Node)| it.0 == Format::Compose);
                 let is_override =
-                    follows_compose && node.entries().iter().all(|it| compose::is_section(&it.0));
+                    follows_compose && node.entries().all(|it| compose::is_section(it.0));
                 match format.or(is_override.then_some(Format::Compose)) {
                     Some(format) => found.push((format, node.clone())),
                     None if lacks_kind(node) => {

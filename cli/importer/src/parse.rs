@@ -1,14 +1,8 @@
 //! Reads YAML and JSON with the reader of manifests, into nodes that record their use.
 
-use std::cell::RefCell;
-use std::rc::Rc;
+use kelson_reconciler_core::manifest::read_foreign;
 
-use kelson_reconciler_core::manifest::{YamlContent, YamlNode, read_foreign};
-
-use crate::tree::{Node, Value};
-
-/// The tag of a scalar without quotes or a tag, whose type follows from its text.
-pub(crate) const PLAIN: &str = "?";
+use crate::tree::Node;
 
 /// A line and a message.
 pub(crate) type Error = (usize, String);
@@ -45,30 +39,6 @@ pub(crate) fn documents(file: &str, text: &str) -> Result<Vec<Node>, Error> {
     };
     let documents = read.map_err(|(at, message)| (at.line as usize, message))?;
     let file = file.into();
-    Ok(Vec::from_iter(
-        documents
-            .iter()
-            .map(|it| convert(&file, it, it.position.line)),
-    ))
-}
-
-fn convert(file: &Rc<str>, node: &YamlNode, line: u32) -> Node {
-    let value = match &node.content {
-        YamlContent::Scalar(scalar) if scalar.is_null() => Value::Null,
-        YamlContent::Scalar(scalar) => Value::Scalar(RefCell::new(scalar.text.clone())),
-        YamlContent::Sequence(items) => Value::List(Vec::from_iter(
-            items.iter().map(|it| convert(file, it, it.position.line)),
-        )),
-        YamlContent::Mapping(entries) => Value::Map(Vec::from_iter(entries.iter().map(|entry| {
-            // A value takes the line of its key, or that of its anchor if it is an alias.
-            let line = entry.position().line.min(entry.value.position.line);
-            (entry.key.clone(), convert(file, &entry.value, line))
-        }))),
-    };
-    let tag = match (&node.tag, &node.content) {
-        (Some(tag), _) => tag.trim_start_matches('!'),
-        (None, YamlContent::Scalar(scalar)) if scalar.is_plain => PLAIN,
-        (None, _) => "",
-    };
-    Node::new(file, line as usize, tag, value)
+    let nodes = documents.iter().map(|it| Node::parsed(&file, it, None));
+    Ok(nodes.collect())
 }

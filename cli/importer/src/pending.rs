@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use crate::tree::Node;
 use crate::workload::Application;
+use crate::yaml::Fields;
 
 /// A namespace and a name.
 type Name = (String, String);

@@ -9,7 +9,7 @@ use crate::databases::DatabaseBackup;
 use crate::pending::Pending;
 use crate::text::{self, MI};
 use crate::workload::{Application, Check, Content, Env, Task, Workload};
-use crate::yaml::{Yaml, map};
+use crate::yaml::{Fields, Yaml, block, map};
 
 const DEFAULT_VOLUME: u64 = 1024 * MI;
 /// The reservation of a task whose source has none.
@@ -25,7 +25,7 @@ struct Renderer<'a> {
 
 fn command(words: &[String]) -> Yaml {
     let Some((program, args)) = words.split_first() else {
-        return Yaml::Absent;
+        return Yaml::Null;
     };
     match text::constant(program) {
         Some(program) => map! {"command" => program, "args" => args.to_vec()},
@@ -36,7 +36,7 @@ fn command(words: &[String]) -> Yaml {
 
 fn check(check: Option<&Check>) -> Yaml {
     let Some(check) = check else {
-        return Yaml::Absent;
+        return Yaml::Null;
     };
     let mut fields = map! {"command" => command(&check.command)};
     fields.extend(&check.fields);
@@ -83,7 +83,7 @@ fn document(kind: &str, name: &str, namespace: &str, lifecycle: Yaml, spec: Yaml
     let metadata = map! {"name" => name, "namespace" => namespace, "lifecycle" => lifecycle};
     let all =
         map! {"apiVersion" => "kelson/v1", "kind" => kind, "metadata" => metadata, "spec" => spec};
-    all.block(0).into_bytes()
+    block(&all, 0).into_bytes()
 }
 
 fn stem(namespace: &str, name: &str, default: &str) -> String {
@@ -174,7 +174,7 @@ impl Renderer<'_> {
                 &[task.command.clone(), task.args.clone()].concat(),
             ));
         }
-        let mut env = Yaml::Absent;
+        let mut env = Yaml::Null;
         for variable in &task.env {
             let name = &variable.name;
             if name.is_empty() || !name.chars().all(|it| it.is_ascii_graphic() && it != '=') {
@@ -194,7 +194,7 @@ impl Renderer<'_> {
         run.set("env", env);
         run.set("files", self.files(task, stem));
         let mounts = task.mounts.iter().cloned().map(|mut mount| {
-            let has = |field| mount.field(field) != Yaml::Absent;
+            let has = |field| mount.field(field) != Yaml::Null;
             // Only Docker's own volumes start as the image's directory, and their mounts say so.
             if task.image.is_some() && (has("volume") || has("sharedVolume")) && !has("copyImage") {
                 mount.set("copyImage", false);
@@ -361,7 +361,7 @@ pub(crate) fn all(app: &mut Application, directory: &str, pending: &Pending) -> 
         let mut spec =
             map! {"hosts" => hosts, "rules" => it.rules, "tls" => it.tls, "ingressPool" => it.pool};
         spec.extend(&it.fields);
-        let bytes = document("Route", &it.name, &it.namespace, Yaml::Absent, spec);
+        let bytes = document("Route", &it.name, &it.namespace, Yaml::Null, spec);
         renderer.object(path, &it.namespace, &it.name, bytes);
     }
     for it in std::mem::take(&mut renderer.app.volumes) {
@@ -389,7 +389,7 @@ pub(crate) fn all(app: &mut Application, directory: &str, pending: &Pending) -> 
             .project
             .map(|it| format!("# Compose project: {it}\n"))
             .unwrap_or_default();
-        let bytes = document("Volume", &it.name, &it.namespace, Yaml::Absent, spec);
+        let bytes = document("Volume", &it.name, &it.namespace, Yaml::Null, spec);
         renderer.write(path, [header.into_bytes(), bytes].concat(), false);
     }
     let copied = renderer.files.len() > workloads.len()

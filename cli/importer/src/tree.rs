@@ -1,25 +1,22 @@
-//! A parsed document with positions, which records the fields that a converter has read.
+//! The nodes of the reader's tree, with a record of the fields that a converter has read.
 
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
 
+use kelson_reconciler_core::manifest::{Position, YamlContent, YamlEntry, YamlNode};
+
 use crate::{Finding, Level};
 
-#[derive(Clone, Default)]
-pub(crate) enum Value {
-    #[default]
-    Null,
-    Scalar(RefCell<String>),
-    List(Vec<Node>),
-    Map(Vec<(String, Node)>),
-}
+pub(crate) type Content = YamlContent<Node>;
 
 #[derive(Default)]
 struct Inner {
     file: Rc<str>,
     line: usize,
-    tag: String,
-    value: Value,
+    tag: Option<Box<str>>,
+    content: Content,
+    /// The text of a scalar after interpolation.
+    replacement: RefCell<Option<String>>,
     is_read: Cell<bool>,
     reason: RefCell<String>,
     /// The parts of a scalar that were substituted from secret variables.
@@ -36,19 +33,33 @@ struct Inner {
 pub(crate) struct Node(Rc<Inner>);
 
 impl Node {
-    pub(crate) fn new(file: &Rc<str>, line: usize, tag: &str, value: Value) -> Self {
+    /// A null node at a position.
+    pub(crate) fn at(file: &Rc<str>, line: usize) -> Self {
+        Self::new(file, line, None, Content::default())
+    }
+
+    fn new(file: &Rc<str>, line: usize, tag: Option<Box<str>>, content: Content) -> Self {
         Self(Rc::new(Inner {
             file: file.clone(),
             line,
-            tag: tag.to_owned(),
-            value,
+            tag,
+            content,
             ..Inner::default()
         }))
     }
 
+    /// A value takes the line of its key, or that of its anchor if it is an alias.
+    pub(crate) fn parsed(file: &Rc<str>, node: &YamlNode, key: Option<Position>) -> Self {
+        let line = key.map_or(node.position, |it| it.min(node.position)).line;
+        let content = node
+            .content
+            .map(|child, key| Self::parsed(file, child, key));
+        Self::new(file, line as usize, node.tag.clone(), content)
+    }
+
     /// Another value at the same position.
-    pub(crate) fn with(&self, value: Value) -> Self {
-        let node = Self::new(&self.0.file, self.0.line, &self.0.tag, value);
+    fn with(&self, content: Content) -> Self {
+        let node = Self::new(&self.0.file, self.0.line, self.0.tag.clone(), content);
         node.add_secrets(self.0.secrets.borrow().clone());
         node.set_variable(self.variable());
         node
@@ -78,26 +89,44 @@ impl Node {
         !self.0.secrets.borrow().is_empty()
     }
 
+    pub(crate) fn with_null(&self) -> Self {
+        self.with(Content::default())
+    }
+
     pub(crate) fn with_text(&self, text: &str) -> Self {
-        self.with(Value::Scalar(RefCell::new(text.to_owned())))
+        self.with(Content::string(text))
+    }
+
+    pub(crate) fn with_items(&self, items: Vec<Self>) -> Self {
+        self.with(Content::Sequence(items))
+    }
+
+    pub(crate) fn with_entries(&self, entries: impl IntoIterator<Item = (String, Self)>) -> Self {
+        let entries = entries.into_iter().map(|(key, it)| YamlEntry::new(key, it));
+        self.with(Content::Mapping(entries.collect()))
+    }
+
+    /// The value of another node at this position. The two share their children.
+    pub(crate) fn with_value_of(&self, other: &Self) -> Self {
+        let node = self.with(other.0.content.clone());
+        node.0.replacement.replace(other.peek());
+        node
     }
 
     /// An unread copy that shares no marks with the original.
     pub(crate) fn duplicate(&self) -> Self {
-        self.with(match self.value() {
-            Value::List(items) => Value::List(items.iter().map(Self::duplicate).collect()),
-            Value::Map(entries) => {
-                let copies = entries
-                    .iter()
-                    .map(|(key, it)| (key.clone(), it.duplicate()));
-                Value::Map(copies.collect())
-            }
-            other => other.clone(),
-        })
+        let node = self.with(self.0.content.map(|child, _| child.duplicate()));
+        node.0.replacement.replace(self.peek());
+        node
     }
 
-    pub(crate) fn value(&self) -> &Value {
-        &self.0.value
+    /// Changes the text of a scalar, in every tree that shares the node.
+    pub(crate) fn replace_text(&self, text: String) {
+        self.0.replacement.replace(Some(text));
+    }
+
+    pub(crate) fn content(&self) -> &Content {
+        &self.0.content
     }
 
     pub(crate) fn file(&self) -> &str {
@@ -109,7 +138,16 @@ impl Node {
     }
 
     pub(crate) fn tag(&self) -> &str {
-        &self.0.tag
+        self.0
+            .tag
+            .as_deref()
+            .unwrap_or_default()
+            .trim_start_matches('!')
+    }
+
+    /// Whether it is a scalar without quotes or a tag, whose type follows from its text.
+    pub(crate) fn is_plain(&self) -> bool {
+        self.0.tag.is_none() && matches!(self.content(), Content::Scalar(it) if it.is_plain)
     }
 
     pub(crate) fn position(&self) -> String {
@@ -117,40 +155,52 @@ impl Node {
     }
 
     pub(crate) fn exists(&self) -> bool {
-        !matches!(self.value(), Value::Null)
+        !matches!(self.content(), Content::Scalar(it) if it.is_null())
     }
 
-    pub(crate) fn entries(&self) -> &[(String, Self)] {
-        match self.value() {
-            Value::Map(entries) => entries,
-            _ => &[],
-        }
+    pub(crate) fn is_mapping(&self) -> bool {
+        matches!(self.content(), Content::Mapping(_))
+    }
+
+    pub(crate) fn entries(&self) -> impl Iterator<Item = (&String, &Self)> {
+        let entries = match self.content() {
+            Content::Mapping(entries) => entries.as_slice(),
+            Content::Scalar(_) | Content::Sequence(_) => &[],
+        };
+        entries.iter().map(|it| (&it.key, &it.value))
+    }
+
+    pub(crate) fn owned_entries(&self) -> impl Iterator<Item = (String, Self)> {
+        self.entries().map(|(key, it)| (key.clone(), it.clone()))
+    }
+
+    pub(crate) fn has_entries(&self) -> bool {
+        self.entries().next().is_some()
     }
 
     pub(crate) fn items(&self) -> &[Self] {
-        match self.value() {
-            Value::List(items) => items,
-            _ => &[],
+        match self.content() {
+            Content::Sequence(items) => items,
+            Content::Scalar(_) | Content::Mapping(_) => &[],
         }
     }
 
     /// The items of a list, or the value itself.
     pub(crate) fn one_or_many(&self) -> &[Self] {
-        match self.value() {
-            Value::List(items) => items,
-            Value::Null => &[],
-            _ => std::slice::from_ref(self),
+        match self.content() {
+            Content::Sequence(items) => items,
+            Content::Scalar(it) if it.is_null() => &[],
+            Content::Scalar(_) | Content::Mapping(_) => std::slice::from_ref(self),
         }
     }
 
     pub(crate) fn children(&self) -> impl Iterator<Item = &Self> {
-        let values = self.entries().iter().map(|it| &it.1);
-        values.chain(self.items())
+        self.entries().map(|it| it.1).chain(self.items())
     }
 
     pub(crate) fn key(&self, key: &str) -> Self {
-        let found = self.entries().iter().find(|it| it.0 == key);
-        found.map_or_else(|| self.with(Value::Null), |it| it.1.clone())
+        let found = self.entries().find(|it| it.0 == key);
+        found.map_or_else(|| self.with_null(), |it| it.1.clone())
     }
 
     /// Follows keys that are separated by dots.
@@ -161,14 +211,17 @@ impl Node {
     /// The first of these paths that exists.
     pub(crate) fn first(&self, paths: &[&str]) -> Self {
         let found = paths.iter().map(|it| self.get(it)).find(Self::exists);
-        found.unwrap_or_else(|| self.with(Value::Null))
+        found.unwrap_or_else(|| self.with_null())
     }
 
     /// A scalar, without marking it.
     pub(crate) fn peek(&self) -> Option<String> {
-        match self.value() {
-            Value::Scalar(text) => Some(text.borrow().clone()),
-            _ => None,
+        match self.content() {
+            Content::Scalar(it) if !it.is_null() => {
+                let replacement = self.0.replacement.borrow().clone();
+                Some(replacement.unwrap_or_else(|| it.text.clone()))
+            }
+            Content::Scalar(_) | Content::Sequence(_) | Content::Mapping(_) => None,
         }
     }
 

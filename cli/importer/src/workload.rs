@@ -192,7 +192,7 @@ impl Task {
             name,
             path,
             size,
-            fields: Yaml::Absent,
+            fields: Yaml::Null,
             at,
         });
     }
@@ -205,7 +205,7 @@ impl Task {
             content,
             directory: None,
             mount: None,
-            fields: Yaml::Absent,
+            fields: Yaml::Null,
             at,
         });
     }

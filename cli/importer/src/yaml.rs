@@ -1,55 +1,129 @@
-//! Prints YAML as people write it: fields in order, and short values on one line.
+//! Builds manifests as values of `serde_yaml`, and prints them as people write them: fields in
+//! order, and short values on one line.
 
 use std::fmt::Write as _;
 
+use serde_yaml::Mapping;
+pub(crate) use serde_yaml::Value as Yaml;
+
 const WIDTH: usize = 100;
 
-#[derive(Clone, Default, PartialEq)]
-pub(crate) enum Yaml {
-    /// Omitted from a mapping, as empty lists and mappings are.
-    #[default]
-    Absent,
-    /// A number or boolean.
-    Bare(String),
-    Text(String),
-    List(Vec<Yaml>),
-    Map(Vec<(String, Yaml)>),
-}
-
-/// Builds a mapping from keys and anything that converts to [`Yaml`].
+/// Builds a mapping from keys and [`IntoYaml`] values. It is null if all values are.
 macro_rules! map {
     ($($key:expr => $value:expr),* $(,)?) => {{
-        let mut map = $crate::yaml::Yaml::Absent;
-        $(map.set($key, $value);)*
+        let mut map = $crate::yaml::Yaml::Null;
+        $($crate::yaml::Fields::set(&mut map, $key, $value);)*
         map
     }};
 }
 pub(crate) use map;
 
-macro_rules! from {
-    ($variant:ident: $($source:ty),*) => {$(
-        impl From<$source> for Yaml {
-            fn from(value: $source) -> Self {
-                Self::$variant(value.to_string())
+/// Converts the value of a field. `None` and an empty `Vec` become null, which omits the field.
+pub(crate) trait IntoYaml {
+    fn into_yaml(self) -> Yaml;
+}
+
+macro_rules! into_yaml {
+    ($($source:ty),*) => {$(
+        impl IntoYaml for $source {
+            fn into_yaml(self) -> Yaml {
+                Yaml::from(self)
             }
         }
     )*};
 }
-from!(Bare: u16, u64, f64, bool);
-from!(Text: &str, &String, String);
+into_yaml!(u16, u64, f64, bool, &str, String);
 
-impl<T: Into<Yaml>> From<Option<T>> for Yaml {
-    fn from(value: Option<T>) -> Self {
-        value.map_or(Self::Absent, Into::into)
+impl IntoYaml for Yaml {
+    fn into_yaml(self) -> Yaml {
+        self
     }
 }
 
-impl<T: Into<Yaml>> From<Vec<T>> for Yaml {
-    fn from(items: Vec<T>) -> Self {
-        if items.is_empty() {
-            return Self::Absent;
+impl IntoYaml for &String {
+    fn into_yaml(self) -> Yaml {
+        self.as_str().into()
+    }
+}
+
+impl<T: IntoYaml> IntoYaml for Option<T> {
+    fn into_yaml(self) -> Yaml {
+        self.map_or(Yaml::Null, T::into_yaml)
+    }
+}
+
+impl<T: IntoYaml> IntoYaml for Vec<T> {
+    fn into_yaml(self) -> Yaml {
+        if self.is_empty() {
+            return Yaml::Null;
         }
-        Self::List(items.into_iter().map(Into::into).collect())
+        self.into_iter().map(T::into_yaml).collect()
+    }
+}
+
+/// Access to the fields of a mapping. Null counts as a mapping without fields.
+pub(crate) trait Fields {
+    /// Sets a field, unless the value is null.
+    fn set(&mut self, key: &str, value: impl IntoYaml);
+
+    /// Sets a field of the mapping at `parent`, and keeps its other fields.
+    fn set_in(&mut self, parent: &str, key: &str, value: impl IntoYaml);
+
+    /// Sets each field of `other`.
+    fn extend(&mut self, other: &Yaml);
+
+    fn remove(&mut self, key: &str);
+
+    /// A copy of a field, or null.
+    fn field(&self, key: &str) -> Yaml;
+
+    /// Whether a field at any depth has this key and string.
+    fn mentions(&self, key: &str, text: &str) -> bool;
+}
+
+impl Fields for Yaml {
+    fn set(&mut self, key: &str, value: impl IntoYaml) {
+        let value = value.into_yaml();
+        if value.is_null() {
+            return;
+        }
+        if let Self::Mapping(fields) = self {
+            fields.insert(key.into(), value);
+        } else {
+            *self = Self::Mapping(Mapping::from_iter([(key.into(), value)]));
+        }
+    }
+
+    fn set_in(&mut self, parent: &str, key: &str, value: impl IntoYaml) {
+        let mut inner = self.field(parent);
+        inner.set(key, value);
+        self.set(parent, inner);
+    }
+
+    fn extend(&mut self, other: &Yaml) {
+        for (key, value) in other.as_mapping().into_iter().flatten() {
+            self.set(key.as_str().unwrap_or_default(), value.clone());
+        }
+    }
+
+    fn remove(&mut self, key: &str) {
+        if let Self::Mapping(fields) = self {
+            fields.shift_remove(key);
+        }
+    }
+
+    fn field(&self, key: &str) -> Yaml {
+        self.get(key).cloned().unwrap_or_default()
+    }
+
+    fn mentions(&self, key: &str, text: &str) -> bool {
+        match self {
+            Self::Mapping(fields) => {
+                self.field(key) == text || fields.values().any(|it| it.mentions(key, text))
+            }
+            Self::Sequence(items) => items.iter().any(|it| it.mentions(key, text)),
+            _ => false,
+        }
     }
 }
 
@@ -94,137 +168,75 @@ fn fits_block(text: &str) -> bool {
         && !text.contains(|it| it != '\n' && it != '\t' && needs_escape(it))
 }
 
-impl Yaml {
-    /// Sets a field of a mapping, unless the value is absent.
-    pub(crate) fn set(&mut self, key: &str, value: impl Into<Self>) {
-        let value = value.into();
-        if value == Self::Absent {
-            return;
-        }
-        let Self::Map(entries) = self else {
-            *self = Self::Map(vec![(key.to_owned(), value)]);
-            return;
-        };
-        match entries.iter_mut().find(|it| it.0 == key) {
-            Some(entry) => entry.1 = value,
-            None => entries.push((key.to_owned(), value)),
-        }
-    }
-
-    /// A field of a mapping.
-    pub(crate) fn field(&self, key: &str) -> Self {
-        let Self::Map(entries) = self else {
-            return Self::Absent;
-        };
-        entries
-            .iter()
-            .find(|it| it.0 == key)
-            .map(|it| it.1.clone())
-            .unwrap_or_default()
-    }
-
-    pub(crate) fn remove(&mut self, key: &str) {
-        if let Self::Map(entries) = self {
-            entries.retain(|it| it.0 != key);
-        }
-    }
-
-    /// Sets a field of the mapping at `parent`, and keeps its other fields.
-    pub(crate) fn set_in(&mut self, parent: &str, key: &str, value: impl Into<Self>) {
-        let mut inner = self.field(parent);
-        inner.set(key, value);
-        self.set(parent, inner);
-    }
-
-    /// Whether a field at any depth has this key and string.
-    pub(crate) fn mentions(&self, key: &str, text: &str) -> bool {
-        match self {
-            Self::Map(entries) => {
-                self.field(key) == text.into() || entries.iter().any(|it| it.1.mentions(key, text))
-            }
-            Self::List(items) => items.iter().any(|it| it.mentions(key, text)),
-            Self::Absent | Self::Bare(_) | Self::Text(_) => false,
-        }
-    }
-
-    pub(crate) fn extend(&mut self, other: &Self) {
-        if let Self::Map(entries) = other {
-            entries
+fn flow(value: &Yaml) -> String {
+    match value {
+        Yaml::Null => "{}".to_owned(),
+        Yaml::Bool(yes) => yes.to_string(),
+        // A whole float is printed without its `.0`.
+        Yaml::Number(number) if number.is_f64() => number.as_f64().unwrap_or_default().to_string(),
+        Yaml::Number(number) => number.to_string(),
+        Yaml::String(text) => scalar(text),
+        Yaml::Sequence(items) => format!("[{}]", Vec::from_iter(items.iter().map(flow)).join(", ")),
+        Yaml::Mapping(fields) => {
+            let pairs = fields
                 .iter()
-                .for_each(|(key, it)| self.set(key, it.clone()));
+                .map(|(key, it)| format!("{}: {}", flow(key), flow(it)));
+            format!("{{{}}}", Vec::from_iter(pairs).join(", "))
         }
+        Yaml::Tagged(tagged) => flow(&tagged.value),
     }
+}
 
-    fn flow(&self) -> String {
-        match self {
-            Self::Absent => "{}".to_owned(),
-            Self::Bare(text) => text.clone(),
-            Self::Text(text) => scalar(text),
-            Self::List(items) => {
-                format!(
-                    "[{}]",
-                    Vec::from_iter(items.iter().map(Self::flow)).join(", ")
-                )
-            }
-            Self::Map(entries) => {
-                let pairs = entries
-                    .iter()
-                    .map(|(key, it)| format!("{}: {}", scalar(key), it.flow()));
-                format!("{{{}}}", Vec::from_iter(pairs).join(", "))
-            }
+fn is_inline(value: &Yaml, key: &str, indent: usize) -> bool {
+    let fits = || {
+        let line = flow(value);
+        indent + key.len() + line.len() + 2 <= WIDTH && !line.contains("\\n")
+    };
+    match value {
+        Yaml::Mapping(_) => !["spec", "env"].contains(&key) && fits(),
+        Yaml::Sequence(items) => {
+            (items.len() == 1 || !items.first().is_some_and(Yaml::is_mapping)) && fits()
         }
+        Yaml::String(text) => !fits_block(text),
+        _ => true,
     }
+}
 
-    fn is_inline(&self, key: &str, indent: usize) -> bool {
-        let fits = || {
-            let line = self.flow();
-            indent + key.len() + line.len() + 2 <= WIDTH && !line.contains("\\n")
-        };
-        match self {
-            Self::Map(_) => !["spec", "env"].contains(&key) && fits(),
-            Self::List(items) => {
-                (items.len() == 1 || !matches!(items.first(), Some(Self::Map(_)))) && fits()
-            }
-            Self::Text(text) => !fits_block(text),
-            _ => true,
-        }
-    }
-
-    /// Prints what follows `key:` or `-`.
-    fn value(&self, key: &str, indent: usize, out: &mut String) {
-        if self.is_inline(key, indent) {
-            let _ = writeln!(out, " {}", self.flow());
-        } else if let Self::Text(text) = self {
-            out.push_str(if text.ends_with('\n') {
-                " |\n"
-            } else {
-                " |-\n"
-            });
-            for line in text.lines() {
-                let width = if line.is_empty() { 0 } else { indent + 2 };
-                let _ = writeln!(out, "{:width$}{line}", "");
-            }
-        } else if key.is_empty() {
-            let _ = write!(out, " {}", self.block(indent + 2).trim_start());
+/// Prints what follows `key:` or `-`.
+fn write_value(value: &Yaml, key: &str, indent: usize, out: &mut String) {
+    if is_inline(value, key, indent) {
+        let _ = writeln!(out, " {}", flow(value));
+    } else if let Yaml::String(text) = value {
+        out.push_str(if text.ends_with('\n') {
+            " |\n"
         } else {
-            let _ = write!(out, "\n{}", self.block(indent + 2));
+            " |-\n"
+        });
+        for line in text.lines() {
+            let width = if line.is_empty() { 0 } else { indent + 2 };
+            let _ = writeln!(out, "{:width$}{line}", "");
         }
+    } else if key.is_empty() {
+        let _ = write!(out, " {}", block(value, indent + 2).trim_start());
+    } else {
+        let _ = write!(out, "\n{}", block(value, indent + 2));
     }
+}
 
-    pub(crate) fn block(&self, indent: usize) -> String {
-        let mut out = String::new();
-        if let Self::Map(entries) = self {
-            for (key, value) in entries {
-                let key = scalar(key);
-                let _ = write!(out, "{:indent$}{key}:", "");
-                value.value(&key, indent, &mut out);
-            }
-        } else if let Self::List(items) = self {
-            for item in items {
-                let _ = write!(out, "{:indent$}-", "");
-                item.value("", indent, &mut out);
-            }
+/// Prints a mapping or a list in block style.
+pub(crate) fn block(value: &Yaml, indent: usize) -> String {
+    let mut out = String::new();
+    if let Yaml::Mapping(fields) = value {
+        for (key, value) in fields {
+            let key = flow(key);
+            let _ = write!(out, "{:indent$}{key}:", "");
+            write_value(value, &key, indent, &mut out);
         }
-        out
+    } else if let Yaml::Sequence(items) = value {
+        for item in items {
+            let _ = write!(out, "{:indent$}-", "");
+            write_value(item, "", indent, &mut out);
+        }
     }
+    out
 }

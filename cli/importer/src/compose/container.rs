@@ -7,7 +7,7 @@ use super::merge::pairs;
 use crate::text::{self, docker_size};
 use crate::tree::Node;
 use crate::workload::{Application, Limits, Task};
-use crate::yaml::map;
+use crate::yaml::{Fields, map};
 
 const UNLIMITED: u64 = (1 << 53) - 1;
 

@@ -7,7 +7,7 @@ use super::project::Project;
 use crate::text::{self, duration, seconds};
 use crate::tree::Node;
 use crate::workload::{Application, Dependency, Workload};
-use crate::yaml::map;
+use crate::yaml::{Fields, map};
 
 const MAX_RETRIES: u64 = 100;
 /// Checks run far more often than Docker's, so they can pass against the temporary server that a

@@ -5,8 +5,7 @@ use std::path::{Path, PathBuf};
 
 use super::merge::{merge, pairs, without_resets};
 use super::variables::{Variables, interpolate, read_file};
-use crate::parse::PLAIN;
-use crate::tree::{Node, Value};
+use crate::tree::Node;
 use crate::workload::Application;
 use crate::{Level, Options, input, secrets};
 
@@ -134,10 +133,8 @@ fn retyped(text: &str) -> Option<String> {
 }
 
 fn with_field(node: &Node, key: &str, value: Option<Node>) -> Node {
-    let others = node.entries().iter().filter(|it| it.0 != key).cloned();
-    node.with(Value::Map(
-        others.chain(value.map(|it| (key.to_owned(), it))).collect(),
-    ))
+    let others = node.owned_entries().filter(|it| it.0 != key);
+    node.with_entries(others.chain(value.map(|it| (key.to_owned(), it))))
 }
 
 /// What the files of one project, or of one `include`, are read with.
@@ -171,10 +168,10 @@ impl Loader<'_> {
             .entry(root.file().to_owned())
             .or_insert_with(|| scope.directory.to_owned());
         // The first Compose format has its services at the top level.
-        let root = if root.entries().iter().any(|it| is_section(&it.0)) {
+        let root = if root.entries().any(|it| is_section(it.0)) {
             root.clone()
         } else {
-            root.with(Value::Map(vec![("services".to_owned(), root.clone())]))
+            root.with_entries([("services".to_owned(), root.clone())])
         };
         for service in root.get("services").children() {
             for (_, node) in ["environment", "build.args"]
@@ -182,8 +179,10 @@ impl Loader<'_> {
                 .iter()
                 .flat_map(Node::entries)
             {
-                if let (Value::Scalar(text), PLAIN) = (node.value(), node.tag()) {
-                    text.replace_with(|it| retyped(it).unwrap_or_else(|| it.clone()));
+                if node.is_plain()
+                    && let Some(text) = node.peek().as_deref().and_then(retyped)
+                {
+                    node.replace_text(text);
                 }
             }
         }
@@ -221,11 +220,7 @@ impl Loader<'_> {
             return service.clone();
         }
         let base = without_resets(&self.extended(&root, &base.duplicate(), &inner));
-        service.with(
-            with_field(&merge("", &base, service), "extends", None)
-                .value()
-                .clone(),
-        )
+        service.with_value_of(&with_field(&merge("", &base, service), "extends", None))
     }
 
     fn included(&mut self, entry: &Node, scope: &Scope<'_>) -> Option<Node> {
@@ -256,12 +251,12 @@ impl Loader<'_> {
         )?;
         // Compose fills in the list form of `environment` from the included project's variables.
         let services = root.get("services");
-        let resolved = services.entries().iter().map(|(name, service)| {
+        let resolved = services.entries().map(|(name, service)| {
             let environment = service.get("environment");
             let entries = pairs(&environment).into_iter().map(|(name, it)| {
                 let inherited = variables
                     .get(&name)
-                    .filter(|_| !it.exists() && environment.entries().is_empty())
+                    .filter(|_| !it.exists() && !environment.has_entries())
                     .map(Node::duplicate);
                 (name, inherited.unwrap_or(it))
             });
@@ -270,14 +265,14 @@ impl Loader<'_> {
                 with_field(
                     service,
                     "environment",
-                    Some(environment.with(Value::Map(entries.collect()))),
+                    Some(environment.with_entries(entries)),
                 ),
             )
         });
         Some(with_field(
             &root,
             "services",
-            Some(services.with(Value::Map(resolved.collect()))),
+            Some(services.with_entries(resolved)),
         ))
     }
 
@@ -294,13 +289,8 @@ impl Loader<'_> {
             let services = root.get("services");
             let all = services
                 .entries()
-                .iter()
                 .map(|(name, it)| (name.clone(), self.extended(&root, it, scope)));
-            let root = with_field(
-                &root,
-                "services",
-                Some(services.with(Value::Map(all.collect()))),
-            );
+            let root = with_field(&root, "services", Some(services.with_entries(all)));
             project = without_resets(&merge("", &project, &root));
         }
         project.exists().then_some(project)

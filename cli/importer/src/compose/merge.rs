@@ -1,6 +1,6 @@
 //! Compose's rules for merging a file or service into another.
 
-use crate::tree::{Node, Value};
+use crate::tree::{Content, Node};
 
 /// The fields that are a mapping, or a list of `KEY=VALUE`.
 const KEYED: [&str; 6] = [
@@ -27,10 +27,10 @@ pub(super) fn pairs(node: &Node) -> Vec<(String, Node)> {
         let text = item.text()?;
         Some(match text.split_once('=') {
             Some((key, value)) => (key.to_owned(), item.with_text(value)),
-            None => (text, item.with(Value::Null)),
+            None => (text, item.with_null()),
         })
     });
-    listed.chain(node.entries().iter().cloned()).collect()
+    listed.chain(node.owned_entries()).collect()
 }
 
 /// What makes an item of a list replace an earlier one.
@@ -54,27 +54,26 @@ fn identity(key: &str, item: &Node) -> Option<String> {
 
 /// Spells out the short forms that would merge differently.
 fn expanded(key: &str, node: &Node) -> Node {
-    let entry =
-        |key: &str, value: Node| value.with(Value::Map(vec![(key.to_owned(), value.clone())]));
-    match (key, node.value()) {
-        ("build", Value::Scalar(_)) => entry("context", node.clone()),
-        ("networks", Value::List(_)) => node.with(Value::Map(pairs(node))),
-        ("depends_on", Value::List(_)) => {
+    let entry = |key: &str, value: Node| value.with_entries([(key.to_owned(), value.clone())]);
+    match (key, node.content()) {
+        ("build", Content::Scalar(_)) if node.exists() => entry("context", node.clone()),
+        ("networks", Content::Sequence(_)) => node.with_entries(pairs(node)),
+        ("depends_on", Content::Sequence(_)) => {
             let started = |(name, at): (String, Node)| {
                 (name, entry("condition", at.with_text("service_started")))
             };
-            node.with(Value::Map(pairs(node).into_iter().map(started).collect()))
+            node.with_entries(pairs(node).into_iter().map(started))
         }
-        ("extra_hosts", Value::Map(entries)) => {
-            let lines = entries.iter().flat_map(|(name, it)| {
+        ("extra_hosts", Content::Mapping(_)) => {
+            let lines = node.entries().flat_map(|(name, it)| {
                 it.texts()
                     .into_iter()
                     .map(move |address| it.with_text(&format!("{name}={address}")))
             });
-            node.with(Value::List(lines.collect()))
+            node.with_items(lines.collect())
         }
-        (_, Value::Scalar(_)) if LISTED.contains(&key) => {
-            node.with(Value::List(vec![node.clone()]))
+        (_, Content::Scalar(_)) if node.exists() && LISTED.contains(&key) => {
+            node.with_items(vec![node.clone()])
         }
         _ => node.clone(),
     }
@@ -89,13 +88,13 @@ pub(super) fn merge(key: &str, base: &Node, over: &Node) -> Node {
         return over.clone();
     }
     let (base, over) = (expanded(key, base), expanded(key, over));
-    match (base.value(), over.value()) {
-        (_, Value::Null) => base,
-        (Value::Map(_), Value::Map(_)) => merge_entries(key, &base, &over),
-        (_, Value::List(_) | Value::Map(_)) if KEYED.contains(&key) => {
+    match (base.content(), over.content()) {
+        _ if !over.exists() => base,
+        (Content::Mapping(_), Content::Mapping(_)) => merge_entries(key, &base, &over),
+        (_, Content::Sequence(_) | Content::Mapping(_)) if KEYED.contains(&key) => {
             merge_entries(key, &base, &over)
         }
-        (Value::List(old), Value::List(new)) => {
+        (Content::Sequence(old), Content::Sequence(new)) => {
             let mut items = old.clone();
             for item in new {
                 let wanted = identity(key, item);
@@ -107,7 +106,7 @@ pub(super) fn merge(key: &str, base: &Node, over: &Node) -> Node {
                     None => items.push(item.clone()),
                 }
             }
-            base.with(Value::List(items))
+            base.with_items(items)
         }
         _ => over,
     }
@@ -136,17 +135,14 @@ fn merge_entries(parent: &str, base: &Node, over: &Node) -> Node {
             None => entries.push((key, value)),
         }
     }
-    base.with(Value::Map(entries))
+    base.with_entries(entries)
 }
 
 /// Removes the values with the tag `!reset`.
 pub(super) fn without_resets(node: &Node) -> Node {
-    let Value::Map(entries) = node.value() else {
+    if !node.is_mapping() {
         return node.clone();
-    };
-    let kept = entries.iter().filter(|it| it.1.tag() != "reset");
-    node.with(Value::Map(
-        kept.map(|it| (it.0.clone(), without_resets(&it.1)))
-            .collect(),
-    ))
+    }
+    let kept = node.entries().filter(|it| it.1.tag() != "reset");
+    node.with_entries(kept.map(|it| (it.0.clone(), without_resets(it.1))))
 }

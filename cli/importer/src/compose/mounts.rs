@@ -2,12 +2,13 @@
 
 use std::path::PathBuf;
 
+use serde_yaml::Mapping;
+
 use super::project::{Project, absolute};
-use crate::parse::PLAIN;
 use crate::text::{self, docker_size};
 use crate::tree::Node;
 use crate::workload::{Application, Content, Task};
-use crate::yaml::{Yaml, map};
+use crate::yaml::{Fields, Yaml, map};
 use crate::{input, secrets};
 
 pub(super) enum Source {
@@ -32,7 +33,7 @@ pub(super) struct Mount {
 /// An unquoted mode without a leading zero is a decimal number.
 fn mode(node: &Node, mask: u32) -> Option<String> {
     node.read(|it| {
-        let radix = if node.tag() == PLAIN && !it.starts_with('0') {
+        let radix = if node.is_plain() && !it.starts_with('0') {
             10
         } else {
             8
@@ -57,7 +58,7 @@ fn mount(source: Source, target: &str, options: &str, at: &Node) -> Option<Mount
 }
 
 fn tmpfs(size: Option<u64>, mode: Option<String>) -> Source {
-    let mut fields = Yaml::Map(Vec::new());
+    let mut fields = Yaml::Mapping(Mapping::new());
     fields.extend(&map! {"size" => size.filter(|it| *it > 0).map(text::size), "mode" => mode});
     Source::Tmpfs(fields)
 }

@@ -11,7 +11,7 @@ use super::project::Project;
 use crate::text;
 use crate::tree::Node;
 use crate::workload::{Application, Workload};
-use crate::yaml::{Yaml, map};
+use crate::yaml::{Fields, Yaml, map};
 
 const MAX_SIDECARS: usize = 8;
 
@@ -90,12 +90,7 @@ fn names(name: &str, service: &Node, project: &Project<'_>, workload: &mut Workl
         let (host, address) = it.split_once('=').or_else(|| it.split_once(':'))?;
         Some((host.to_owned(), vec![address.to_owned()]))
     });
-    for (host, addresses) in listed.chain(
-        extra
-            .entries()
-            .iter()
-            .map(|it| (it.0.clone(), it.1.texts())),
-    ) {
+    for (host, addresses) in listed.chain(extra.entries().map(|it| (it.0.clone(), it.1.texts()))) {
         hosts.extend(
             addresses
                 .iter()
@@ -256,7 +251,9 @@ fn isolate(project: &Project<'_>, workloads: &mut [Workload]) {
             .filter(|it| it.0 != key && !it.1.is_disjoint(&own));
         let mut rules = Vec::from_iter(peers.map(|it| map! {"workload" => &it.0}));
         if is_internal(&workload.main.at, project) {
-            workload.network.set("allowTo", Yaml::List(rules.clone()));
+            workload
+                .network
+                .set("allowTo", Yaml::Sequence(rules.clone()));
         }
         if own.is_empty() || rules.len() + 1 < attached.len() {
             let published = workload
@@ -266,7 +263,7 @@ fn isolate(project: &Project<'_>, workloads: &mut [Workload]) {
             if !published.is_empty() {
                 rules.push(map! {"cidr" => "0.0.0.0/0", "ports" => published});
             }
-            workload.network.set("allowFrom", Yaml::List(rules));
+            workload.network.set("allowFrom", Yaml::Sequence(rules));
         }
     }
 }

@@ -78,7 +78,6 @@ impl Project<'_> {
 
 fn accept_extensions(node: &Node) {
     node.entries()
-        .iter()
         .filter(|it| it.0.starts_with("x-"))
         .for_each(|it| it.1.accept());
 }
@@ -108,7 +107,7 @@ fn enabled(root: &Node, variables: &Variables, options: &Options) -> Vec<(String
     {
         wanted.extend(list.split(',').map(|it| it.trim().to_owned()));
     }
-    let mut services = root.get("services").entries().to_vec();
+    let mut services = Vec::from_iter(root.get("services").owned_entries());
     services.retain(|(_, node)| {
         let profiles = node.get("profiles").texts();
         let is_wanted = wanted.iter().any(|it| it == "*" || profiles.contains(it));

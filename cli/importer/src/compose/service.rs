@@ -8,7 +8,7 @@ use super::{container, unsupported, variables};
 use crate::text::{self, duration, seconds};
 use crate::tree::Node;
 use crate::workload::{Application, Check, Task, Workload, literals, shell};
-use crate::yaml::map;
+use crate::yaml::{Fields, map};
 
 const SIGNALS: [(&str, &str); 8] = [
     ("HUP", "1"),

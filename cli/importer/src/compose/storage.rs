@@ -9,7 +9,7 @@ use super::project::{Project, absolute};
 use crate::files;
 use crate::text::{MI, base_name};
 use crate::workload::{Application, Content, File, Workload};
-use crate::yaml::{Yaml, map};
+use crate::yaml::{Fields, Yaml, map};
 
 /// The reservation of a volume that holds one file, or usually nothing.
 const SMALL: u64 = 64 * MI;
@@ -106,9 +106,8 @@ impl Planner<'_> {
         let global = definition.get("name").peek();
         let first = all
             .entries()
-            .iter()
             .find(|it| global.is_some() && it.1.get("name").peek() == global);
-        let mut fields = self.volume(first.map_or(name, |it| &it.0), None, false, mount);
+        let mut fields = self.volume(first.map_or(name, |it| it.0), None, false, mount);
         fields.set(
             "subPath",
             mount.at.get("volume.subpath").text().map(|it| escape(&it)),
@@ -375,9 +374,7 @@ pub(super) fn convert(project: &Project<'_>, workloads: &mut [Workload], app: &m
         for section in ["configs", "secrets"] {
             mounts::granted(section, &service, project, task, app);
         }
-        if workload.kind != "Job"
-            && workload.fields.field("update").field("maxSurge") == 0u64.into()
-        {
+        if workload.kind != "Job" && workload.fields.field("update").field("maxSurge") == 0u64 {
             task.add_volume("image-volumes", "", Some(SMALL), &service);
             task.volumes
                 .last_mut()

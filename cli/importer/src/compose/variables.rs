@@ -6,7 +6,7 @@ use std::path::Path;
 use crate::input::{bytes_of, decode};
 use crate::secrets::is_secret_variable;
 use crate::text::{is_identifier, span};
-use crate::tree::{Node, Value};
+use crate::tree::Node;
 use crate::workload::Application;
 
 /// Each value is a scalar, which records the secrets that were substituted into it.
@@ -92,12 +92,12 @@ fn substitute(
 pub(super) fn interpolate(node: &Node, variables: &Variables, app: &mut Application) {
     node.children()
         .for_each(|it| interpolate(it, variables, app));
-    let Value::Scalar(text) = node.value() else {
+    let Some(text) = node.peek() else {
         return;
     };
     let (mut unset, mut secrets) = (Vec::new(), Vec::new());
-    let result = substitute(&text.borrow(), variables, &mut unset, &mut secrets, 0);
-    let first = text.borrow().split_once('$').map(|it| {
+    let result = substitute(&text, variables, &mut unset, &mut secrets, 0);
+    let first = text.split_once('$').map(|it| {
         span(it.1.trim_start_matches('{'), is_identifier)
             .0
             .to_owned()
@@ -108,7 +108,7 @@ pub(super) fn interpolate(node: &Node, variables: &Variables, app: &mut Applicat
     app.passwords.extend_from_slice(&secrets);
     node.add_secrets(secrets);
     match result {
-        Ok(value) => *text.borrow_mut() = value,
+        Ok(value) => node.replace_text(value),
         Err(message) => app.error(node, &message),
     }
     for variable in unset {
@@ -160,7 +160,7 @@ pub(super) fn read_file(
         (Vec::new(), earlier.clone(), text.as_str(), 1);
     scope.extend(outer.clone());
     while !rest.is_empty() {
-        let at = Node::new(&file, number, "", Value::Null);
+        let at = Node::at(&file, number);
         let (line, mut next) = rest.split_once('\n').unwrap_or((rest, ""));
         let start = line.trim_start();
         let start = start.strip_prefix("export ").unwrap_or(start);
@@ -201,7 +201,7 @@ pub(super) fn read_file(
             found.push((name.to_owned(), node));
         } else if let Some(value) = outer.get(start.trim()) {
             at.add_secrets(value.secrets());
-            found.push((start.trim().to_owned(), at.with(value.value().clone())));
+            found.push((start.trim().to_owned(), at.with_value_of(value)));
         } else if !start.trim().is_empty() && !start.starts_with('#') {
             app.add(crate::Level::Unconverted, &at, "the line sets no value");
         }

@@ -9,7 +9,7 @@ use super::objects::{Object, Objects, data};
 use super::services::Backend;
 use crate::tree::Node;
 use crate::workload::Application;
-use crate::yaml::{Yaml, map};
+use crate::yaml::{Fields, Yaml, map};
 
 /// Parts of the names of annotations, of any controller, that can keep clients out.
 const PROTECTIVE: &str = "auth allowlist allow-list whitelist denylist deny-list blacklist blocklist \
@@ -111,7 +111,6 @@ impl<'a> Annotations<'a> {
         for (key, node) in self
             .all
             .entries()
-            .iter()
             .filter(|it| !it.1.is_read() && it.0.starts_with(PREFIX))
         {
             let has = |parts: &str| parts.split(' ').any(|it| key.contains(it));
@@ -147,7 +146,7 @@ impl<'a> Annotations<'a> {
             self.get("satisfy")
                 .reject("a request must pass all restrictions");
         }
-        for (key, node) in self.all.entries().iter().filter(|it| !it.1.is_read()) {
+        for (key, node) in self.all.entries().filter(|it| !it.1.is_read()) {
             let has = |parts: &str| parts.split(' ').any(|it| key.contains(it));
             let is_protective = match node.peek().as_deref() {
                 Some("" | "false") => false,
@@ -159,7 +158,7 @@ impl<'a> Annotations<'a> {
                 access.extend(&deny_all());
             }
         }
-        let is_protected = access != Yaml::Absent;
+        let is_protected = access != Yaml::Null;
         access.set("rateLimit", self.rate_limit());
         access.set("maxConcurrent", self.positive("limit-connections"));
         let body = self.get("proxy-body-size").read(size).filter(|it| *it > 0);

@@ -6,7 +6,7 @@ use super::objects::{Object, Objects};
 use crate::text;
 use crate::tree::Node;
 use crate::workload::{Application, Workload};
-use crate::yaml::{Yaml, map};
+use crate::yaml::{Fields, Yaml, map};
 
 /// The target of an autoscaler without metrics.
 const DEFAULT_CPU_PERCENT: u64 = 80;
@@ -160,5 +160,5 @@ pub(super) fn apply(
 
 /// Whether a workload can have more than one task.
 pub(super) fn is_replicated(workload: &Workload) -> bool {
-    workload.instances > Some(1) || workload.fields.field("autoscale") != Yaml::Absent
+    workload.instances > Some(1) || workload.fields.field("autoscale") != Yaml::Null
 }

@@ -3,7 +3,7 @@
 use super::objects::{Object, Objects};
 use super::selector;
 use crate::workload::{Application, Workload};
-use crate::yaml::Yaml;
+use crate::yaml::{Fields, Yaml};
 
 /// A number of tasks, or a percentage of `total` that is rounded up.
 fn count(text: &str, total: u64) -> Option<u64> {
@@ -34,8 +34,9 @@ pub(super) fn apply(
         let allowed = read("maxUnavailable")
             .unwrap_or_else(|| total.saturating_sub(read("minAvailable").unwrap_or(0)));
         let current = match workload.fields.field("update").field("maxUnavailable") {
-            Yaml::Bare(text) | Yaml::Text(text) => count(&text, total).unwrap_or(total),
-            Yaml::Absent | Yaml::List(_) | Yaml::Map(_) => 0,
+            Yaml::Number(number) => count(&number.to_string(), total).unwrap_or(total),
+            Yaml::String(text) => count(&text, total).unwrap_or(total),
+            _ => 0,
         };
         if current.min(total) <= allowed {
             continue;

@@ -6,7 +6,7 @@ use super::variables::references;
 use crate::text::{self, quantity};
 use crate::tree::Node;
 use crate::workload::{Application, Limits, Task};
-use crate::yaml::map;
+use crate::yaml::{Fields, map};
 
 pub(super) struct Pod<'a> {
     pub(super) object: &'a Object,
@@ -34,7 +34,7 @@ fn resources(node: &Node, task: &mut Task) {
     let disk = bytes("limits.ephemeral-storage").or(bytes("requests.ephemeral-storage"));
     task.resources.set("disk", disk.map(text::size));
     for amounts in node.children() {
-        for (_, count) in amounts.entries().iter().filter(|it| it.0.ends_with("/gpu")) {
+        for (_, count) in amounts.entries().filter(|it| it.0.ends_with("/gpu")) {
             task.resources
                 .set("gpus", count.integer().filter(|it| *it > 0));
         }

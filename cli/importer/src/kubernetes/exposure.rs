@@ -9,7 +9,7 @@ use super::autoscalers::is_replicated;
 use super::services::Backend;
 use crate::text;
 use crate::workload::{Application, Route, Workload};
-use crate::yaml::{Yaml, map};
+use crate::yaml::{Fields, Yaml, map};
 
 /// Adds a Route that listens on a port of the ingress nodes, unless that port is in use.
 fn route(
@@ -20,7 +20,7 @@ fn route(
 ) -> Option<String> {
     let namespace = backend.service.namespace.clone();
     let is_taken = |route: &Route| match route.fields.field("tcp") {
-        Yaml::List(all) => all.iter().any(|it| it.field("listen") == listen.into()),
+        Yaml::Sequence(all) => all.iter().any(|it| it.field("listen") == listen),
         _ => listen == 80 && route.host == "*",
     };
     // The ingress itself listens on 80 and 443.
@@ -74,7 +74,6 @@ pub(super) fn publish(backend: &Backend<'_>, workload: &mut Workload, app: &mut 
             .node
             .get("metadata.annotations")
             .entries()
-            .iter()
             .any(|(key, value)| {
                 let text =
                     format!("{key}={}", value.peek().unwrap_or_default()).to_ascii_lowercase();
@@ -96,7 +95,7 @@ pub(super) fn publish(backend: &Backend<'_>, workload: &mut Workload, app: &mut 
         || workload
             .constraints
             .iter()
-            .any(|it| it.field("unique") != Yaml::Absent);
+            .any(|it| it.field("unique") != Yaml::Null);
     let Some(port) = workload
         .tasks()
         .flat_map(|it| &mut it.ports)

@@ -12,7 +12,7 @@ use super::services::Backend;
 use crate::text;
 use crate::tree::Node;
 use crate::workload::{Application, Route};
-use crate::yaml::{Yaml, map};
+use crate::yaml::{Fields, Yaml, map};
 
 const GROUP: &str = "gateway.networking.k8s.io";
 const ROUTES: [&str; 3] = ["HTTPRoute", "GRPCRoute", "TCPRoute"];
@@ -188,7 +188,7 @@ fn targets(rule: &Node, namespace: &str, backends: &[Backend<'_>]) -> Option<Yam
 }
 
 fn header_values(list: &Node) -> Yaml {
-    let mut headers = Yaml::Absent;
+    let mut headers = Yaml::Null;
     for header in list.items() {
         let name = header.get("name").text().unwrap_or_default();
         headers.set(&name, header.get("value").text());
@@ -237,7 +237,7 @@ fn filters(rule: &Node) -> Option<Yaml> {
         it.get("path.type").accept();
         map! {"host" => it.get("hostname").text(), "path" => it.get("path.replaceFullPath").text(), "prefix" => it.get("path.replacePrefixMatch").text().map(|it| if it.is_empty() { "/".to_owned() } else { it })}
     };
-    let mut fields = Yaml::Absent;
+    let mut fields = Yaml::Null;
     for filter in rule.get("filters").items() {
         match filter.get("type").text()?.as_str() {
             "RequestHeaderModifier" => fields.set(
@@ -268,10 +268,10 @@ fn filters(rule: &Node) -> Option<Yaml> {
 /// Whether a rule only moves its clients to HTTPS, as a Route with `tls` does by itself.
 fn is_https_redirect(fields: &Yaml) -> bool {
     let redirect = fields.field("redirect");
-    redirect.field("scheme") == "https".into()
+    redirect.field("scheme") == "https"
         && ["host", "path", "prefix"]
             .iter()
-            .all(|it| redirect.field(it) == Yaml::Absent)
+            .all(|it| redirect.field(it) == Yaml::Null)
 }
 
 fn rules(
@@ -286,7 +286,7 @@ fn rules(
         let filters = filters(rule);
         let is_protected = filters.is_none();
         let action = filters.and_then(|filters| {
-            if filters.field("redirect") != Yaml::Absent {
+            if filters.field("redirect") != Yaml::Null {
                 return Some(filters);
             }
             let mut action = targets(rule, &route.namespace, backends)?;
@@ -444,7 +444,7 @@ fn http(
                 rules,
                 tls,
                 pool,
-                fields: Yaml::Absent,
+                fields: Yaml::Null,
             });
         }
     }

@@ -12,7 +12,7 @@ use super::services::Backend;
 use crate::text;
 use crate::tree::Node;
 use crate::workload::{Application, Route};
-use crate::yaml::{Yaml, map};
+use crate::yaml::{Fields, Yaml, map};
 
 /// The endings of patterns that match a prefix, and the variable that then holds the rest.
 const TAILS: [(&str, &str); 6] = [
@@ -298,9 +298,9 @@ fn rules<'a>(
         let (action, filters) = match annotations.redirect() {
             _ if is_pattern => {
                 entry.reject("a Route matches paths and prefixes, not patterns");
-                (None, Yaml::Absent)
+                (None, Yaml::Null)
             }
-            Some(redirect) => (Some(map! {"redirect" => redirect}), Yaml::Absent),
+            Some(redirect) => (Some(map! {"redirect" => redirect}), Yaml::Null),
             None => (
                 target(&backend, &ingress.namespace, backends),
                 annotations.filters(rest, objects),
@@ -312,7 +312,7 @@ fn rules<'a>(
             host,
             path,
             is_exact,
-            headers: Yaml::Absent,
+            headers: Yaml::Null,
         };
         let mut rule = Rule {
             ingress,
@@ -324,7 +324,7 @@ fn rules<'a>(
             access: access.clone(),
             is_protected,
         };
-        if rule.action == Yaml::Absent {
+        if rule.action == Yaml::Null {
             if !is_protected && pool.is_none() {
                 app.action(
                     &entry,
@@ -344,7 +344,7 @@ fn rules<'a>(
         {
             let mut redirect = Rule {
                 action: map! {"redirect" => map! {"path" => root}},
-                filters: Yaml::Absent,
+                filters: Yaml::Null,
                 ..rule.clone()
             };
             redirect.matched.is_exact = true;
@@ -373,7 +373,7 @@ fn rules<'a>(
                 rules.push(Rule {
                     matched,
                     action,
-                    filters: Yaml::Absent,
+                    filters: Yaml::Null,
                     ..rule
                 });
             }
@@ -392,7 +392,7 @@ fn close(rule: &mut Rule<'_>, at: &Node, app: &mut Application) {
     );
     app.action(at, &format!("{prefix} rejects all clients, because a protected rule was not converted; rewrite that rule"));
     (rule.matched.path, rule.matched.is_exact) = (prefix, false);
-    (rule.access, rule.filters, rule.is_protected) = (deny_all(), Yaml::Absent, true);
+    (rule.access, rule.filters, rule.is_protected) = (deny_all(), Yaml::Null, true);
     // A rule needs an action, although no client reaches it.
     rule.action = map! {"redirect" => map! {"path" => "/"}};
 }
@@ -539,6 +539,6 @@ fn add(rule: Rule<'_>, objects: &Objects, app: &mut Application) {
         rules: vec![fields],
         tls,
         pool,
-        fields: Yaml::Absent,
+        fields: Yaml::Null,
     });
 }

@@ -6,7 +6,7 @@ use super::workloads::Converted;
 use crate::text;
 use crate::tree::Node;
 use crate::workload::Application;
-use crate::yaml::{Yaml, map};
+use crate::yaml::{Fields, Yaml, map};
 
 const REQUIRED: &str = "requiredDuringSchedulingIgnoredDuringExecution";
 const PREFERRED: &str = "preferredDuringSchedulingIgnoredDuringExecution";
@@ -145,11 +145,9 @@ fn rules(
             term.accept();
         }
     }
-    for rule in hard.iter().filter(|it| it.field("unlike") == Yaml::Absent) {
-        let names_values = ["is", "like"]
-            .iter()
-            .any(|it| rule.field(it) != Yaml::Absent);
-        if let Yaml::Text(name) = rule.field("attribute")
+    for rule in hard.iter().filter(|it| it.field("unlike") == Yaml::Null) {
+        let names_values = ["is", "like"].iter().any(|it| rule.field(it) != Yaml::Null);
+        if let Yaml::String(name) = rule.field("attribute")
             && (name != "machine" || names_values)
         {
             app.action(
@@ -179,12 +177,12 @@ pub(super) fn convert(all: &mut [Converted<'_>], app: &mut Application) {
         let is_shared = workload.tasks().any(|it| {
             it.mounts
                 .iter()
-                .any(|it| it.field("sharedVolume") != Yaml::Absent)
+                .any(|it| it.field("sharedVolume") != Yaml::Null)
         });
         let is_apart = constraints.iter().any(|it| {
             ["unique", "groupBy"]
                 .iter()
-                .any(|key| it.field(key) != Yaml::Absent)
+                .any(|key| it.field(key) != Yaml::Null)
         });
         if is_shared && (workload.kind == "Daemon" || (is_apart && is_replicated(workload))) {
             app.action(&object.node, &format!("{} must run on several nodes, but a Volume is on one; mount a network file system with hostPath", workload.name));

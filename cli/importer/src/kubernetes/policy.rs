@@ -10,7 +10,7 @@ use super::selector::{has_text, is_empty, matches, matches_with};
 use super::workloads::Converted;
 use crate::tree::Node;
 use crate::workload::Application;
-use crate::yaml::{Yaml, map};
+use crate::yaml::{Fields, Yaml, map};
 
 const NAME_LABEL: &str = "kubernetes.io/metadata.name";
 /// Names of pods and namespaces whose work Kelson does itself. No list blocks cluster DNS.
@@ -103,7 +103,7 @@ impl<'a> List<'a> {
             selector.get("matchLabels"),
             selector.get("matchExpressions"),
         );
-        if labels.entries().len() + terms.items().len() == 1 {
+        if labels.entries().count() + terms.items().len() == 1 {
             let lists = terms
                 .items()
                 .iter()
@@ -201,7 +201,7 @@ impl<'a> List<'a> {
             for rule in policy.node.get(key).items() {
                 // A field that is misspelled or no list must not read as "everything".
                 if rule.peek().is_some()
-                    || rule.entries().iter().any(|(key, it)| {
+                    || rule.entries().any(|(key, it)| {
                         ![side, "ports"].contains(&key.as_str())
                             || it.one_or_many().len() != it.items().len()
                     })
@@ -261,11 +261,13 @@ pub(super) fn convert(objects: &Objects, all: &mut [Converted<'_>], app: &mut Ap
         if from
             .iter()
             .flatten()
-            .any(|it| it.field("cidr") == Yaml::Absent)
+            .any(|it| it.field("cidr") == Yaml::Null)
         {
             app.note(&own.1.node, &format!("{} admits clients by name, which needs root agents in a cluster of several nodes", own.0.name));
         }
-        found.push(map! {"allowFrom" => from.map(Yaml::List), "allowTo" => to.map(Yaml::List)});
+        found.push(
+            map! {"allowFrom" => from.map(Yaml::Sequence), "allowTo" => to.map(Yaml::Sequence)},
+        );
     }
     for ((workload, _), lists) in all.iter_mut().zip(found) {
         workload.network.extend(&lists);

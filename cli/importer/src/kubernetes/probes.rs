@@ -9,7 +9,7 @@ use crate::secrets::{check_path, is_secret_field};
 use crate::text::{self, duration};
 use crate::tree::Node;
 use crate::workload::{Check, Port, Workload, literals};
-use crate::yaml::{Yaml, map};
+use crate::yaml::{Fields, Yaml, map};
 
 /// A port number, and whether it is UDP.
 pub(super) type Listener = (u16, bool);
@@ -79,10 +79,7 @@ pub(super) fn declare(
 fn is_same(one: &Node, other: &Node) -> bool {
     one.peek() == other.peek()
         && one.children().count() == other.children().count()
-        && one
-            .entries()
-            .iter()
-            .all(|(key, it)| is_same(it, &other.key(key)))
+        && one.entries().all(|(key, it)| is_same(it, &other.key(key)))
         && one
             .items()
             .iter()
@@ -143,7 +140,7 @@ impl Container<'_> {
 
     fn http(&mut self, http: &Node) -> Option<Yaml> {
         let port = self.port(&http.get("port"))?;
-        let mut headers = Yaml::Absent;
+        let mut headers = Yaml::Null;
         for header in http.get("httpHeaders").items() {
             let field = |key| header.get(key).text().unwrap_or_default();
             if is_secret_field(&field("name"), &field("value")) {
@@ -183,7 +180,7 @@ impl Container<'_> {
             headers.reject("headers are public, so this became a TCP check; use a command");
             fields = map! {"tcp" => map! {"port" => fields.field("http").field("port")}};
         }
-        if command.is_empty() && fields == Yaml::Absent {
+        if command.is_empty() && fields == Yaml::Null {
             return None;
         }
         let time = |key| node.get(key).number().filter(|it| *it > 0.0);
@@ -205,7 +202,7 @@ impl Container<'_> {
     fn hook(&mut self, node: &Node) -> Option<Check> {
         let command = literals(&node.get("exec.command").texts());
         let fields = map! {"http" => self.http(&node.get("httpGet")), "sleep" => node.get("sleep.seconds").number().map(duration)};
-        (!command.is_empty() || fields != Yaml::Absent).then(|| Check {
+        (!command.is_empty() || fields != Yaml::Null).then(|| Check {
             command,
             fields,
             ..Check::default()

@@ -6,7 +6,7 @@ use super::container::Pod;
 use super::selector::has_text;
 use crate::tree::Node;
 use crate::workload::{Application, Task, Workload};
-use crate::yaml::{Yaml, map};
+use crate::yaml::{Fields, Yaml, map};
 
 /// Reports a privileged init container that sets the node's sysctls, which would fail.
 pub(super) fn tunes_node(node: &Node, workload: &str, app: &mut Application) -> bool {
@@ -100,7 +100,7 @@ fn uses_api(pod: &Pod<'_>) -> bool {
 }
 
 pub(super) fn pod(pod: &Pod<'_>, workload: &mut Workload, app: &mut Application) {
-    let (name, mut sysctls) = (pod.name, Yaml::Absent);
+    let (name, mut sysctls) = (pod.name, Yaml::Null);
     for entry in pod.spec.get("securityContext.sysctls").items() {
         let key = entry
             .get("name")

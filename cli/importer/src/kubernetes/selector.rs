@@ -5,13 +5,12 @@ use crate::tree::Node;
 fn has_all(wanted: &Node, label: &dyn Fn(&str) -> Option<String>) -> bool {
     wanted
         .entries()
-        .iter()
         .all(|(key, value)| label(key) == value.peek())
 }
 
 /// The selector of a Service, which matches nothing if it is empty.
 pub(super) fn selects(selector: &Node, labels: &Node) -> bool {
-    !selector.entries().is_empty() && has_all(selector, &|it| labels.key(it).peek())
+    selector.has_entries() && has_all(selector, &|it| labels.key(it).peek())
 }
 
 /// Whether a selector has no condition, and so matches everything.

@@ -1,5 +1,7 @@
 //! Services, which name workloads and their ports.
 
+use serde_yaml::Mapping;
+
 use super::objects::{Object, Objects};
 use super::probes::{declare, is_udp, listener, number, owner};
 use super::selector::{has_text, selects};
@@ -8,7 +10,7 @@ use super::{exposure, ingress};
 use crate::text;
 use crate::tree::Node;
 use crate::workload::{Application, Port, Workload};
-use crate::yaml::{Yaml, map};
+use crate::yaml::{Fields, Yaml, map};
 
 /// One port of a Service, and where it leads.
 pub(super) struct Backend<'a> {
@@ -96,11 +98,10 @@ fn backend_of<'a, 'b>(
 ) -> Option<&'a mut Converted<'b>> {
     let (spec, name) = (service.node.get("spec"), &service.name);
     let (selector, ports) = (spec.get("selector"), spec.get("ports"));
-    if selector.entries().is_empty() {
+    if !selector.has_entries() {
         app.action(&service.node, &format!("Service {name} has no selector, so its name does not resolve; give its clients the external address"));
     } else if selector
         .entries()
-        .iter()
         .any(|it| it.0.contains("kubernetes.io/pod-"))
     {
         app.action(&service.node, &format!("Service {name} selects one pod, and does not resolve; give its clients that pod's name"));
@@ -133,7 +134,7 @@ fn backend_of<'a, 'b>(
 /// Gives a workload its names. Sidecars have their own resolver settings and host names.
 fn name(workload: &mut Workload, object: &Object, headless: Vec<&String>) {
     let has_host_name = object.kind == "StatefulSet" && workload.main.has_private_network();
-    let mut names = Yaml::Map(Vec::new());
+    let mut names = Yaml::Mapping(Mapping::new());
     names.set(
         "subdomain",
         has_host_name.then(|| subdomain(object)).flatten(),

@@ -9,7 +9,7 @@ use super::variables::references;
 use crate::text::{self, quantity};
 use crate::tree::Node;
 use crate::workload::{Application, Content, Task, Workload};
-use crate::yaml::{Yaml, map};
+use crate::yaml::{Fields, Yaml, map};
 
 /// A file of a volume, with its path in the volume and its further fields.
 struct Entry {
@@ -87,7 +87,7 @@ fn permissions(pod: &Pod<'_>, item: &Node, volume: &Node) -> Yaml {
     };
     let mode = mode(item.get("mode")).or(default).filter(|it| *it != 0o644);
     mode.map(|it| map! {"mode" => format!("{:04o}", (it | for_group) & 0o777), "owner" => "0"})
-        .into()
+        .unwrap_or_default()
 }
 
 fn bytes(bytes: Vec<u8>) -> Content {
@@ -249,8 +249,7 @@ fn source(
     let is_temporary = |key: &str| ["name", "emptyDir", "ephemeral"].contains(&key);
     if let Some((kind, _)) = volume
         .entries()
-        .iter()
-        .find(|it| it.1.exists() && !is_temporary(&it.0))
+        .find(|it| it.1.exists() && !is_temporary(it.0))
     {
         pod.hold(volume, &format!("the {kind} volume {name} is not mounted, so its data would be missing or lost; mount it on the nodes, and use hostPath"), app);
         return None;

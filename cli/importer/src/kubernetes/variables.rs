@@ -65,7 +65,6 @@ impl Pod<'_> {
                     let all = metadata.get(path.strip_prefix("metadata.")?);
                     let lines = all
                         .entries()
-                        .iter()
                         .map(|(key, it)| format!("{key}={:?}", it.peek().unwrap_or_default()));
                     escape(&Vec::from_iter(lines).join("\n"))
                 }

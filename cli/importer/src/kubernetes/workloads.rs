@@ -11,7 +11,7 @@ use super::{
 use crate::text::{self, duration};
 use crate::tree::Node;
 use crate::workload::{Application, Dependency, Workload};
-use crate::yaml::{Yaml, map};
+use crate::yaml::{Fields, IntoYaml, Yaml, map};
 
 /// A workload with its source.
 pub(super) type Converted<'a> = (Workload, &'a Object);
@@ -81,7 +81,7 @@ fn update(spec: &Node) -> Yaml {
     let amount = |key: &str| {
         let node = strategy.get("rollingUpdate").get(key);
         node.integer()
-            .map_or_else(|| node.text().into(), Yaml::from)
+            .map_or_else(|| node.text().into_yaml(), Yaml::from)
     };
     strategy.get("type").is(&["RollingUpdate"]);
     let mut update =

@@ -5,7 +5,7 @@ use kelson_model::interpolation::escape;
 use crate::text::{self, duration, seconds};
 use crate::tree::Node;
 use crate::workload::{Application, Env, Task, Workload, literals};
-use crate::yaml::map;
+use crate::yaml::{Fields, map};
 
 fn kind(job: &Node) -> &'static str {
     let is_scheduled = job.get("schedule").peek().is_some_and(|it| !it.is_empty());

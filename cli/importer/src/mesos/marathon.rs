@@ -5,7 +5,7 @@ use super::{pod, ports};
 use crate::text::{self, duration};
 use crate::tree::Node;
 use crate::workload::{Application, Content, Dependency, Env, Task, Workload, literals};
-use crate::yaml::{Yaml, map};
+use crate::yaml::{Fields, Yaml, map};
 
 const ZONES: [&str; 5] = [
     "mesos",

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use crate::text::{is_identifier, span};
 use crate::tree::Node;
 use crate::workload::{Application, Env};
+use crate::yaml::Fields;
 
 /// The namespace and name of the workload that each address leads to.
 pub(crate) type Names = BTreeMap<String, (String, String)>;

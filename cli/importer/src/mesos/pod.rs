@@ -5,7 +5,7 @@ use super::ports;
 use crate::text::{self, duration};
 use crate::tree::Node;
 use crate::workload::{Application, Check, Content, Task, Workload, literals, shell};
-use crate::yaml::map;
+use crate::yaml::{Fields, map};
 
 fn command(node: &Node) -> Vec<String> {
     node.get("shell")

@@ -4,7 +4,7 @@ use crate::secrets::check_path;
 use crate::text::{duration, is_identifier};
 use crate::tree::Node;
 use crate::workload::{Check, Env, Port, Task, shell};
-use crate::yaml::map;
+use crate::yaml::{Fields, map};
 
 /// Adds one port definition, mapping or endpoint, and the host names of its virtual IPs.
 pub(super) fn add(

@@ -3,7 +3,7 @@
 use crate::text::{self, MI, base_name, quote};
 use crate::tree::Node;
 use crate::workload::{Application, Task, Workload};
-use crate::yaml::{Yaml, map};
+use crate::yaml::{Fields, Yaml, map};
 
 pub(super) fn mebibytes(node: &Node) -> Option<u64> {
     node.number()

@@ -12,7 +12,7 @@ use super::patterns::embedded;
 use crate::text::{self, base_name};
 use crate::tree::Node;
 use crate::workload::{Application, Content, Env, Task, Variable};
-use crate::yaml::Yaml;
+use crate::yaml::{Fields, Yaml};
 
 const MAX_SECRET_BYTES: usize = 64 << 10;
 /// Shorter values are too likely to be ordinary words to be searched for elsewhere.
@@ -350,10 +350,10 @@ impl Extractor<'_> {
                 "{} seems to contain a secret, so it became a secret file",
                 file.path
             );
-            if *is_executable && file.fields.field("mode") == Yaml::Absent {
+            if *is_executable && file.fields.field("mode") == Yaml::Null {
                 file.fields.set("mode", "0755");
             }
-            if file.fields.field("seed") != Yaml::Absent {
+            if file.fields.field("seed") != Yaml::Null {
                 self.app.action(&file.at, &format!("{message}. It is writable, so its volume holds it unencrypted; mount it with :ro to keep it in memory"));
             } else {
                 self.app.note(&file.at, &message);

@@ -7,6 +7,7 @@ use std::path::Path;
 
 use crate::Secret;
 use crate::workload::{Application, Content, Env};
+use crate::yaml::Fields;
 
 pub(crate) fn reuse(app: &mut Application, directory: Option<&Path>) {
     let is_stored = |it: &Secret| {

@@ -406,8 +406,8 @@ pub(crate) const CONFINED: &[Confined] = &[
         packages: &["kelson-reconciler-core"],
         folders: &["reconciler/core/src/manifest/yaml/events.rs"],
     },
-    // Reading manifests, CDI specifications and charts; the binary prints `-o yaml`; and it is the
-    // reference of a benchmark and of the importer's tests.
+    // Reading manifests, CDI specifications and charts; the importer builds manifests; the binary
+    // prints `-o yaml`; and it is the reference of a benchmark.
     Confined {
         dependency: "yaml_serde",
         path: "serde_yaml",
@@ -421,6 +421,7 @@ pub(crate) const CONFINED: &[Confined] = &[
         folders: &[
             "reconciler/core/src/manifest",
             "agent/src/driver/oci/cdi.rs",
+            "cli/importer/src",
             "src/commands/manifests/import",
             "src/output",
             "tools/bench/src/workloads",

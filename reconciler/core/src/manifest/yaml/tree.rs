@@ -55,28 +55,77 @@ pub struct Node {
     pub content: Content,
 }
 
-/// The value of a node.
+/// The value of a node. `N` is the type of its children, to which the importer adds its own state.
 #[derive(Debug, Clone, PartialEq)]
-pub enum Content {
+pub enum Content<N = Node> {
     /// A string, a number, a boolean or null.
     Scalar(Scalar),
     /// A list.
-    Sequence(Vec<Node>),
+    Sequence(Vec<N>),
     /// A mapping, in the order of the file. Merged keys come last.
-    Mapping(Vec<Entry>),
+    Mapping(Vec<Entry<N>>),
+}
+
+impl<N> Default for Content<N> {
+    /// Null.
+    fn default() -> Self {
+        Self::Scalar(Scalar {
+            text: String::new(),
+            is_plain: true,
+            scalar_type: ScalarType::Null,
+        })
+    }
+}
+
+impl<N> Content<N> {
+    /// A quoted string.
+    pub fn string(text: &str) -> Self {
+        Self::Scalar(Scalar {
+            text: text.to_owned(),
+            is_plain: false,
+            scalar_type: ScalarType::Text,
+        })
+    }
+
+    /// Converts each child. `convert` also receives the position of the child's key, if it has one.
+    pub fn map<M>(&self, convert: impl Fn(&N, Option<Position>) -> M) -> Content<M> {
+        match self {
+            Self::Scalar(scalar) => Content::Scalar(scalar.clone()),
+            Self::Sequence(items) => {
+                Content::Sequence(items.iter().map(|it| convert(it, None)).collect())
+            }
+            Self::Mapping(entries) => {
+                let entries = entries.iter().map(|entry| Entry {
+                    key: entry.key.clone(),
+                    key_range: entry.key_range,
+                    value: convert(&entry.value, Some(entry.position())),
+                });
+                Content::Mapping(entries.collect())
+            }
+        }
+    }
 }
 
 /// One key with its value.
 #[derive(Debug, Clone, PartialEq)]
-pub struct Entry {
+pub struct Entry<N = Node> {
     /// The key without its quotes.
     pub key: String,
     pub(crate) key_range: Range,
     /// The value.
-    pub value: Node,
+    pub value: N,
 }
 
-impl Entry {
+impl<N> Entry<N> {
+    /// An entry whose key has no position.
+    pub fn new(key: String, value: N) -> Self {
+        Self {
+            key,
+            key_range: Range::default(),
+            value,
+        }
+    }
+
     /// Where its key starts.
     pub fn position(&self) -> Position {
         self.key_range.start
