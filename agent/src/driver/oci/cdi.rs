@@ -8,6 +8,7 @@ use std::fs;
 use std::os::unix::fs::{FileTypeExt, MetadataExt};
 use std::path::{Path, PathBuf};
 
+use encoding_rs::UTF_8;
 use kelson_model::agent::Devices;
 use kelson_model::resources::GPUS;
 use serde::{Deserialize, Serialize};
@@ -194,7 +195,10 @@ fn read(file: &Path) -> Result<Specification, String> {
     let content = read_bounded(file)
         .map_err(|error| error.to_string())?
         .unwrap_or_default();
-    let content = content.strip_prefix(b"\xEF\xBB\xBF").unwrap_or(&content);
+    let (text, encoding, is_malformed) = UTF_8.decode(&content);
+    if is_malformed {
+        return Err(format!("{}: invalid {}", file.display(), encoding.name()));
+    }
     // JSON is YAML.
-    serde_yaml::from_slice(content).map_err(|error| format!("{}: {error}", file.display()))
+    serde_yaml::from_str(&text).map_err(|error| format!("{}: {error}", file.display()))
 }

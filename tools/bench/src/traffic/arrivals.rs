@@ -5,6 +5,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result, ensure};
 use jiff::civil::DateTime;
+use kelson_reconciler_core::manifest::decode_text;
 use kelson_testkit::traffic;
 
 /// Offsets from the start, in order.
@@ -24,9 +25,10 @@ impl Arrivals {
 
     /// Reads the first `limit` of a CSV trace with one request per row. The first column is a date
     /// and time, or seconds; a header is optional.
-    pub(crate) fn parse(text: &str, limit: Duration) -> Result<Self> {
+    pub(crate) fn parse(bytes: &[u8], limit: Duration) -> Result<Self> {
+        let text = decode_text(bytes)?;
         let mut times = Vec::new();
-        let rows = (1..).zip(text.trim_start_matches('\u{feff}').lines());
+        let rows = (1..).zip(text.lines());
         for (row, (line, text)) in rows.filter(|it| !it.1.trim().is_empty()).enumerate() {
             let field = text.split([',', ';', '\t']).next().unwrap_or(text);
             let time = timestamp(field.trim_matches([' ', '"']));
@@ -86,11 +88,11 @@ mod tests {
             "TIME,size\n2024-01-31 23:59:59.5000000,1\n2024-02-01T00:00:00Z,2\n2024-03-01 00:00:00,3\n",
             "\u{feff}\"7.5\";1\r\n\r\n7;2\r\n",
         ] {
-            let trace = Arrivals::parse(text, Duration::from_secs(9)).unwrap();
+            let trace = Arrivals::parse(text.as_bytes(), Duration::from_secs(9)).unwrap();
             let rates = [0, 500, 1000, 1500].map(|it| trace.rate_at(Duration::from_millis(it)));
             assert_eq!((rates, trace.duration().as_millis()), ([1, 2, 1, 0], 500));
         }
-        let error = Arrivals::parse("1\nsoon", Duration::MAX).err().unwrap();
+        let error = Arrivals::parse(b"1\nsoon", Duration::MAX).err().unwrap();
         assert!(error.to_string().starts_with("line 2"), "{error}");
     }
 }

@@ -62,12 +62,7 @@ pub(super) fn main() -> Result<()> {
     let [runs, seconds, target, services] = sizes;
     let only = matches.get_one::<String>("only");
     let has = |part: &str| only.is_none_or(|it| it == part);
-    let read = |path| {
-        Arrivals::parse(
-            &std::fs::read_to_string(path)?,
-            Duration::from_secs(seconds as u64),
-        )
-    };
+    let read = |path| Arrivals::parse(&std::fs::read(path)?, Duration::from_secs(seconds as u64));
     let trace = matches.get_one::<String>("trace");
     let trace = trace
         .map(|it| read(it).with_context(|| it.clone()))
