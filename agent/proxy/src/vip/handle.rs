@@ -97,7 +97,7 @@ impl VirtualIps {
     /// Waits briefly until the catalog is applied. Returns `false` if DNS must not answer with
     /// virtual IPs, because they would lead to other hosts.
     pub async fn ensure(&self) -> bool {
-        if timeout(ENSURE_TIMEOUT, self.ask(Request::Ensure))
+        if timeout(ENSURE_TIMEOUT, ask(&self.requests, Request::Ensure))
             .await
             .is_err()
         {
@@ -108,10 +108,10 @@ impl VirtualIps {
 
     /// Waits until new traffic follows the current catalog. Returns `false` if that fails.
     pub async fn flush(&self) -> bool {
-        match self.ask(Request::Flush).await {
+        match ask(&self.requests, Request::Flush).await {
             Some(Some(lingering)) => {
                 sleep_until(lingering).await;
-                self.ask(Request::Flush).await.is_some()
+                ask(&self.requests, Request::Flush).await.is_some()
             }
             applied => applied.is_some(),
         }
@@ -128,7 +128,12 @@ impl VirtualIps {
     /// # Errors
     /// A message for the task's status.
     pub async fn attach(&self, task: Attachment) -> Result<Ipv4Addr, String> {
-        match timeout(ATTACH_TIMEOUT, self.ask(|it| Request::Attach(task, it))).await {
+        match timeout(
+            ATTACH_TIMEOUT,
+            ask(&self.requests, |it| Request::Attach(task, it)),
+        )
+        .await
+        {
             Ok(Some(result)) => result,
             Ok(None) => Err("the proxy is shutting down".to_owned()),
             Err(_) => Err("timed out while routing virtual IPs".to_owned()),
@@ -149,17 +154,21 @@ impl VirtualIps {
 
     /// Lets a running successor take over. Returns when the relayed connections have ended.
     pub async fn hand_over(&self) {
-        self.ask(Request::HandOver).await;
+        ask(&self.requests, Request::HandOver).await;
     }
 
     /// Deletes the rules and routes, and stops.
     pub async fn remove(&self) {
-        self.ask(Request::Remove).await;
+        ask(&self.requests, Request::Remove).await;
     }
+}
 
-    async fn ask<T>(&self, request: impl FnOnce(oneshot::Sender<T>) -> Request) -> Option<T> {
-        let (reply, answer) = oneshot::channel();
-        self.requests.send(request(reply)).await.ok()?;
-        answer.await.ok()
-    }
+/// Sends a request to a worker and waits for the reply. Returns `None` if the worker has stopped.
+pub(super) async fn ask<R, T>(
+    requests: &mpsc::Sender<R>,
+    request: impl FnOnce(oneshot::Sender<T>) -> R,
+) -> Option<T> {
+    let (reply, answer) = oneshot::channel();
+    requests.send(request(reply)).await.ok()?;
+    answer.await.ok()
 }

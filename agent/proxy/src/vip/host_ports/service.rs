@@ -4,10 +4,10 @@ use std::sync::Arc;
 
 use kelson_agent_catalog::Catalog;
 use socket2::Socket;
-use tokio::sync::{mpsc, oneshot, watch};
+use tokio::sync::{mpsc, watch};
 
 use super::worker::{Request, Worker};
-use crate::vip::handle::Settings;
+use crate::vip::handle::{Settings, ask};
 
 /// Follows the agent's port mappings until the last handle is dropped.
 #[derive(Debug, Clone)]
@@ -31,8 +31,7 @@ impl HostPortService {
     /// # Errors
     /// Why one of these ports is not served.
     pub async fn sync(&self, ports: &[u16]) -> Result<(), String> {
-        let mut failures = self
-            .ask(Request::Sync)
+        let mut failures = ask(&self.requests, Request::Sync)
             .await
             .ok_or("the proxy is shutting down")??;
         ports
@@ -43,7 +42,9 @@ impl HostPortService {
 
     /// Returns the listening sockets.
     pub async fn sockets(&self) -> Vec<Arc<Socket>> {
-        self.ask(Request::Sockets).await.unwrap_or_default()
+        ask(&self.requests, Request::Sockets)
+            .await
+            .unwrap_or_default()
     }
 
     /// Returns what currently keeps host ports from working.
@@ -54,17 +55,11 @@ impl HostPortService {
 
     /// Stops accepting. Returns when the relayed connections have ended.
     pub async fn hand_over(&self) {
-        self.ask(Request::HandOver).await;
+        ask(&self.requests, Request::HandOver).await;
     }
 
     /// Closes the ports, deletes the rules, and stops.
     pub async fn remove(&self) {
-        self.ask(Request::Remove).await;
-    }
-
-    async fn ask<T>(&self, request: impl FnOnce(oneshot::Sender<T>) -> Request) -> Option<T> {
-        let (reply, answer) = oneshot::channel();
-        self.requests.send(request(reply)).await.ok()?;
-        answer.await.ok()
+        ask(&self.requests, Request::Remove).await;
     }
 }
