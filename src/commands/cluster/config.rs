@@ -22,16 +22,18 @@ const PATH: &str = "/v1/config";
 const MAX_SHOWN_BYTES: usize = 80;
 const FIELDS: &str = "\
 Fields (* is encrypted):
-  receiver    sources, endpoint*, signing-key*; or sources, forge, api,
-              repository, api-token*, environment, branch
+  receiver    sources, endpoint*, format, signing-key*, routing-key*; or
+              sources, forge, api, repository, api-token*, app-id, app-key*,
+              environment, branch
   git         url, sources, username*, token*, password*, ca.pem, identity*,
               known_hosts, insecure
   webhook     secret*
   registry    mirrors, insecure, ca.pem, credentials*, namespaces
   log-sink    url, include, namespaces, labels, headers*, ca.pem, client.pem*,
-              buffer, max-message
+              buffer, max-message, framing
   prometheus  url, namespaces, token*, username*, password*, ca.pem,
-              client.pem*";
+              client.pem*, headers*, aws-region, aws-access-key*,
+              aws-secret-key*, aws-session-token*";
 
 #[derive(Debug, Args)]
 pub(crate) struct Config {
