@@ -1,9 +1,8 @@
 //! The documents agree with the sources: paths and links, the generated references and the
 //! commands of the README.
 //!
-//! `KELSON_BLESS=1 cargo test -p kelson --test documents` writes the references again; read the
-//! difference before you commit it. What the documents tell people to type is run by
-//! `tests/black_box/documents.rs`.
+//! `KELSON_BLESS=1 cargo test -p kelson --test documents` regenerates the references; read the diff
+//! before you commit it. `tests/black_box/documents.rs` runs the commands in the documents.
 #![expect(clippy::unwrap_used, reason = "tests")]
 
 #[path = "documents/routes.rs"]
@@ -130,17 +129,17 @@ fn every_path_that_the_documents_name_is_there() {
 }
 
 #[test]
-fn the_page_of_faults_quotes_what_the_sources_say() {
+fn the_error_page_quotes_the_messages_in_the_sources() {
     let all = files(&root(), ".rs");
     let ours = all
         .iter()
         .filter(|path| !path.iter().any(|folder| folder == "tests"));
     let sources: String = ours.map(read).collect();
     let page = read("docs/operate/troubleshooting.md");
-    // What somebody is told has blanks, and `…` for what differs.
+    // A message has spaces, and `…` for its variable parts.
     let quoted = page.split('`').skip(1).step_by(2);
-    let told = quoted.filter(|text| text.contains(' ') && !text.starts_with("kelson "));
-    let parts = told.flat_map(|text| text.split('…')).map(str::trim);
+    let reported = quoted.filter(|text| text.contains(' ') && !text.starts_with("kelson "));
+    let parts = reported.flat_map(|text| text.split('…')).map(str::trim);
     let parts: Vec<&str> = parts.filter(|part| part.len() > 1).collect();
     assert!(parts.len() > 20, "{parts:?}");
     let missing = parts.into_iter().filter(|part| !sources.contains(part));
@@ -222,7 +221,7 @@ fn every_built_in_field_has_a_sentence_and_unknown_ones_are_refused_at_every_lev
     let kinds = kinds();
     for kind in ["Service", "Job", "CronJob", "Daemon", "Stateful"] {
         walk(kinds.schema(kind).unwrap(), kind, &mut |path, part| {
-            // Agents name resources as they like; the reconciler refuses slips in known names.
+            // Agents name resources freely; the reconciler rejects typos of known names.
             if part.get("properties").is_some() && !path.ends_with("/resources") {
                 let others = part.get("additionalProperties");
                 assert_eq!(others, Some(&json!(false)), "{path}");
@@ -276,12 +275,12 @@ fn is_made_of_its_source(file: &str, page: &str) {
 }
 
 #[test]
-fn the_manifest_reference_is_what_the_schemas_say() {
+fn the_manifest_reference_matches_the_schemas() {
     is_made_of_its_source("docs/reference/manifests.md", &reference(&kinds()));
 }
 
 #[test]
-fn the_reference_of_functions_is_what_the_scheduler_api_says() {
+fn the_function_reference_matches_the_scheduler_api() {
     let mut page = "# Scheduler API functions\n\nGenerated from `wit/`. \
                     See [Scheduler API](scheduler-api.md) for an overview.\n"
         .to_owned();
@@ -294,13 +293,13 @@ fn the_reference_of_functions_is_what_the_scheduler_api_says() {
         "limits",
         "log",
     ] {
-        let (text, mut said) = (read(format!("wit/{interface}.wit")), String::new());
+        let (text, mut reported) = (read(format!("wit/{interface}.wit")), String::new());
         let mut lines = text.lines().map(|it| it.strip_prefix("    ").unwrap_or(it));
         while let Some(line) = lines.next() {
             if let Some(words) = line.strip_prefix("///") {
-                said += &format!("{}\n", words.strip_prefix(' ').unwrap_or(words));
+                reported += &format!("{}\n", words.strip_prefix(' ').unwrap_or(words));
             } else if line.starts_with("interface ") {
-                page += &format!("\n## {interface}\n\n{}", std::mem::take(&mut said));
+                page += &format!("\n## {interface}\n\n{}", std::mem::take(&mut reported));
             } else if line.starts_with("record ") || line.contains(": func(") {
                 let name = line.trim_start_matches("record ").trim_start_matches('%');
                 let (name, mut item) = (name.split([' ', ':']).next().unwrap(), line.to_owned());
@@ -308,8 +307,8 @@ fn the_reference_of_functions_is_what_the_scheduler_api_says() {
                 while !item.ends_with(end) {
                     item += &format!("\n{}", lines.next().unwrap());
                 }
-                let said = std::mem::take(&mut said);
-                page += &format!("\n### {interface}.{name}\n\n```wit\n{item}\n```\n\n{said}");
+                let reported = std::mem::take(&mut reported);
+                page += &format!("\n### {interface}.{name}\n\n```wit\n{item}\n```\n\n{reported}");
             }
         }
     }
@@ -349,7 +348,7 @@ fn the_crate_of_the_sdk_has_the_scheduler_api_its_readme_and_its_licence() {
 }
 
 #[test]
-fn the_example_of_each_language_has_300_lines_at_the_most_and_the_page_says_how_many() {
+fn each_language_example_has_at_most_300_lines_and_the_page_gives_the_count() {
     let read = |file: &str| {
         std::fs::read_to_string(format!("{}/{file}", env!("CARGO_MANIFEST_DIR"))).unwrap()
     };

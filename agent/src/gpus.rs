@@ -63,24 +63,24 @@ mod tests {
         let directory = tempfile::tempdir().unwrap();
         let (driver, devices) = (directory.path().join("gpus"), directory.path().join("dev"));
         fs::create_dir_all(&devices).unwrap();
-        let say = |place: &str, uuid: &str, minor: u32| {
+        let emit = |place: &str, uuid: &str, minor: u32| {
             fs::create_dir_all(driver.join(place)).unwrap();
             let text = format!(
                 "Model: \t\t NVIDIA A100\nIRQ:   \t\t 200\nGPU UUID: \t {uuid}\nDevice Minor: \t {minor}\n"
             );
             fs::write(driver.join(place).join("information"), text).unwrap();
         };
-        say("0000:0a:00.0", "GPU-5a5ba4b9", 2);
-        say("0000:07:00.0", "GPU-ffe01c22", 0);
-        say("0000:08:00.0", "GPU-????????", 1);
-        say("0000:09:00.0", "GPU-elsewhere", 3);
-        say("0000:0b:00.0", "GPU-????????", 4);
+        emit("0000:0a:00.0", "GPU-5a5ba4b9", 2);
+        emit("0000:07:00.0", "GPU-ffe01c22", 0);
+        emit("0000:08:00.0", "GPU-????????", 1);
+        emit("0000:09:00.0", "GPU-elsewhere", 3);
+        emit("0000:0b:00.0", "GPU-????????", 4);
         for minor in [0, 1, 2, 4] {
             fs::write(devices.join(format!("nvidia{minor}")), "").unwrap();
         }
         let wake = |device: &Path| {
             if device.ends_with("nvidia1") {
-                say("0000:08:00.0", "GPU-77d1e0c3", 1);
+                emit("0000:08:00.0", "GPU-77d1e0c3", 1);
             }
         };
         let found = scan_gpus(&driver, &devices, wake);

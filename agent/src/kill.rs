@@ -261,7 +261,7 @@ mod tests {
         std::fs::create_dir_all(&work).unwrap();
         let mut program = sleeper(&work);
         // Another agent's task with the same ID.
-        let mut stranger = sleeper(directory.path());
+        let mut other_process = sleeper(directory.path());
         let mut shim = std::process::Command::new("sh")
             .args(["-c", "read forever", "shim"])
             .arg(layout.task(TaskId(1)))
@@ -282,9 +282,9 @@ mod tests {
             assert!(!ended.wait().unwrap().success());
         }
         assert!(carriers.shims().is_empty());
-        assert!(stranger.try_wait().unwrap().is_none());
-        stranger.kill().unwrap();
-        stranger.wait().unwrap();
+        assert!(other_process.try_wait().unwrap().is_none());
+        other_process.kill().unwrap();
+        other_process.wait().unwrap();
     }
 
     #[test]

@@ -71,12 +71,12 @@ async fn a_killed_agents_tasks_are_adopted_with_their_pids_and_exit_statuses() {
     let record = directory.path().join("tasks/tsk_2/exited.json");
     wait_for("the exit record", || record.exists().then_some(())).await;
     assert!(pids.iter().take(1).all(|pid| is_alive(*pid)));
-    let told_before = kernel.seen().statuses.len();
+    let reported_before = kernel.seen().statuses.len();
 
     let agent = start(directory.path(), &kernel).await;
     let one = kernel
         .wait("tsk_1 again", |seen| {
-            let mut since = seen.statuses.iter().skip(told_before);
+            let mut since = seen.statuses.iter().skip(reported_before);
             since.find(|status| status.task.0 == 1).cloned()
         })
         .await;
@@ -131,7 +131,7 @@ fn fenced(text: &str) -> serde_json::Value {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_is_fenced_ends_under_an_agent_that_is_dead_or_stands_still_and_all_else_goes_on() {
+async fn only_fenced_tasks_stop_under_a_dead_or_frozen_agent() {
     for how in ["-KILL", "-STOP"] {
         let (kernel, directory) = (FakeKernel::start().await, tempfile::tempdir().unwrap());
         let mut first = spawn_agent(directory.path(), &kernel);
@@ -161,7 +161,7 @@ async fn what_is_fenced_ends_under_an_agent_that_is_dead_or_stands_still_and_all
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_is_fenced_is_not_started_without_a_lease() {
+async fn a_fenced_task_is_not_started_without_a_lease() {
     let (kernel, directory) = (FakeKernel::start().await, tempfile::tempdir().unwrap());
     kernel.renew(false);
     kernel.run(1, &fenced("touch started"));
@@ -182,7 +182,7 @@ async fn assert_fenced_off(kernel: &FakeKernel, directory: &Path) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_is_fenced_and_had_not_started_when_the_lease_ended_does_not_start_under_the_next() {
+async fn a_fenced_task_that_had_not_started_when_the_lease_expired_does_not_start_under_the_next() {
     let (kernel, directory) = (FakeKernel::start().await, tempfile::tempdir().unwrap());
     let agent = start(directory.path(), &kernel).await;
     // The first waits for its file; that the second ends shows that the lease has.

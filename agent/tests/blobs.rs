@@ -1,4 +1,4 @@
-//! Files from blobs: fetched once, waited for, and nobody else's business.
+//! Files from blobs are fetched once, and delay only the tasks that need them.
 #![expect(clippy::unwrap_used, clippy::indexing_slicing, reason = "tests")]
 
 use crate::support;

@@ -10,7 +10,7 @@ use kelson_model::task::TaskState;
 use support::{FakeKernel, config, script};
 
 #[tokio::test(flavor = "multi_thread")]
-async fn its_last_words_are_the_reason_of_the_failure() {
+async fn its_last_output_is_the_reason_of_the_failure() {
     let (kernel, directory) = (FakeKernel::start().await, tempfile::tempdir().unwrap());
     let mut config = config(directory.path(), &kernel);
     config.use_cgroups = false;

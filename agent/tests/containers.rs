@@ -269,10 +269,10 @@ async fn a_group_shares_its_network_and_volume_through_an_agent_crash(host: &mut
     host.start_agent().await;
     let mut socket = UnixStream::connect(format!("/proc/{pid}/root/run/kelson/sock")).unwrap();
     writeln!(socket, "{}", json!({"body": 1})).unwrap();
-    let said = host
+    let reported = host
         .kernel
         .wait("its message", |seen| seen.words.first().cloned());
-    assert_eq!(said.await.task, main);
+    assert_eq!(reported.await.task, main);
 }
 
 async fn host_networking_binds_the_host_port(host: &mut Host) {

@@ -36,7 +36,7 @@ async fn whenever_an_agent_is_killed_no_task_is_started_twice_and_none_is_lost()
     let first = spawn();
     kernel.wait_attached(1).await;
     for task in 1..=TASKS {
-        // What is told to the outer world is the start itself; the shell then becomes the sleeper.
+        // The shell records its start outside the task, and then execs the sleeper.
         kernel.run(
             task,
             &script(&format!(

@@ -114,10 +114,10 @@ fn the_status_shows_progress_and_errors_and_a_stop_kills_the_client() {
             let task = host.run(&template(&host, lockfile, "true"));
             let status = host.kernel.wait_over(task).await;
             assert_eq!(status.state, TaskState::Failed);
-            let told = status.exit.unwrap().reason;
+            let reported = status.exit.unwrap().reason;
             assert!(
-                told.contains(&format!("cannot install {label}: {reason}")),
-                "{told}"
+                reported.contains(&format!("cannot install {label}: {reason}")),
+                "{reported}"
             );
         }
     });

@@ -9,7 +9,7 @@ use kelson_proto::v1::{self, assignment};
 use support::{FakeKernel, script};
 
 #[tokio::test(flavor = "multi_thread")]
-async fn an_agent_tells_what_it_was_given_and_a_task_which_devices_are_its_own() {
+async fn an_agent_reports_its_devices_and_passes_each_task_its_own() {
     let (kernel, directory) = (FakeKernel::start().await, tempfile::tempdir().unwrap());
     let mut config = support::config(directory.path(), &kernel);
     let gpus = vec!["a".to_owned(), "b".to_owned()];
@@ -19,9 +19,12 @@ async fn an_agent_tells_what_it_was_given_and_a_task_which_devices_are_its_own()
         .insert("tapes".to_owned(), Amount(1500));
     let agent = kelson_agent::Agent::start(config).await.unwrap();
     kernel.wait_attached(1).await;
-    let told = kernel.seen().attaches[0].description.clone().unwrap();
-    assert_eq!((told.others["gpus"], told.others["tapes"]), (2000, 1500));
-    assert_eq!(told.devices["gpus"].ids, ["a", "b"]);
+    let reported = kernel.seen().attaches[0].description.clone().unwrap();
+    assert_eq!(
+        (reported.others["gpus"], reported.others["tapes"]),
+        (2000, 1500)
+    );
+    assert_eq!(reported.devices["gpus"].ids, ["a", "b"]);
     let own = v1::Devices {
         ids: vec!["b".to_owned()],
     };

@@ -1,4 +1,4 @@
-//! A disk that fills up: a small tmpfs, so only for root; otherwise skipped, and said so.
+//! A full disk. The small tmpfs needs root; otherwise the tests are skipped.
 #![expect(clippy::unwrap_used, clippy::indexing_slicing, reason = "tests")]
 
 use crate::support;
@@ -26,8 +26,8 @@ impl SmallDisk {
         match mounted {
             Ok(output) if output.status.success() => Some(Self { directory }),
             Ok(output) => {
-                let said = String::from_utf8_lossy(&output.stderr);
-                kelson_testkit::skip(format!("no tmpfs can be mounted here: {}", said.trim()));
+                let printed = String::from_utf8_lossy(&output.stderr);
+                kelson_testkit::skip(format!("no tmpfs can be mounted here: {}", printed.trim()));
                 None
             }
             Err(error) => {

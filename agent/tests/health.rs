@@ -12,14 +12,13 @@ use kelson_proto::v1;
 use support::{FakeKernel, script, start};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
-/// A port at which nobody listens: a task is not started while somebody does.
+/// A port without a listener: a task is not started while its port is in use.
 pub(crate) fn free_port() -> u16 {
     let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
     listener.local_addr().unwrap().port()
 }
 
-/// Listens in the place of a task that runs, and answers every request with the status that stands
-/// in the cell.
+/// Listens in place of a running task, and answers every request with the status in the cell.
 async fn serve(port: u16, status: Arc<AtomicU16>) {
     let listener = tokio::net::TcpListener::bind(("127.0.0.1", port))
         .await
@@ -213,7 +212,7 @@ async fn a_check_runs_inside_the_task_and_nothing_of_it_outlives_it() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_was_healthy_is_adopted_as_healthy_though_it_does_not_answer_at_once() {
+async fn a_healthy_task_is_adopted_as_healthy_although_it_responds_late() {
     let (kernel, directory) = (FakeKernel::start().await, tempfile::tempdir().unwrap());
     let agent = start(directory.path(), &kernel).await;
     let status = Arc::new(AtomicU16::new(200));
@@ -231,11 +230,11 @@ async fn what_was_healthy_is_adopted_as_healthy_though_it_does_not_answer_at_onc
         .await;
     agent.stop(ShutdownMode::LeaveTasks).await;
     status.store(500, Ordering::SeqCst);
-    let told_before = kernel.seen().statuses.len();
+    let reported_before = kernel.seen().statuses.len();
     let agent = start(directory.path(), &kernel).await;
     let again = kernel
         .wait("tsk_1 again", |seen| {
-            seen.statuses.get(told_before).cloned()
+            seen.statuses.get(reported_before).cloned()
         })
         .await;
     assert_eq!(

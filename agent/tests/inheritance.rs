@@ -1,4 +1,4 @@
-//! What a program does not inherit from whoever has started the agent.
+//! What a task does not inherit from the agent's parent process.
 #![expect(clippy::unwrap_used, clippy::indexing_slicing, reason = "tests")]
 
 use crate::support;
@@ -9,12 +9,11 @@ use std::process::Command;
 use kelson_model::task::TaskState;
 use support::{FakeKernel, script, shim_exe, wait_for};
 
-/// Says which descriptors the shell has, and which signals come ignored or blocked to its children
-/// (the shell itself blocks them for a moment when it starts one).
+/// Prints the shell's descriptors, and the signals that its children have ignored or blocked (the
+/// shell itself blocks them briefly when it starts one).
 const LOOK: &str = "ls /proc/$$/fd > NAME.fds; grep -E 'SigIgn|SigBlk' /proc/self/status > NAME.new; mv NAME.new NAME.signals";
 
-/// Two signals that the C library keeps to itself: nobody may set them, and it sets them itself
-/// where it needs them.
+/// Two signals that the C library reserves, and sets itself when it needs them.
 const OF_THE_C_LIBRARY: u64 = 0b11 << 31;
 
 async fn assert_clean(work: &Path, name: &str) {
@@ -26,7 +25,7 @@ async fn assert_clean(work: &Path, name: &str) {
         assert_eq!(mask & !OF_THE_C_LIBRARY, 0, "{name}: {what}");
     }
     let descriptors = std::fs::read_to_string(work.join(format!("{name}.fds"))).unwrap();
-    // From 10 on a shell has its own.
+    // The shell uses descriptors from 10 on.
     let below_ten = descriptors.lines().filter(|number| number.len() == 1);
     assert_eq!(below_ten.collect::<Vec<_>>(), ["0", "1", "2"], "{name}");
 }
@@ -34,7 +33,7 @@ async fn assert_clean(work: &Path, name: &str) {
 #[tokio::test(flavor = "multi_thread")]
 async fn descriptors_and_ignored_signals_of_the_agent_reach_no_program_and_no_check() {
     let (kernel, directory) = (FakeKernel::start().await, tempfile::tempdir().unwrap());
-    // As a shell starts what is put into the background, and worse.
+    // As a shell starts a background job, and worse.
     let start = "trap '' INT QUIT HUP CHLD USR1; exec 7</dev/null 9>/dev/null; exec \"$0\" agent \"$1\" \"$2\"";
     let mut agent = Command::new("sh")
         .args(["-c", start])

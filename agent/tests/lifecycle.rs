@@ -8,7 +8,7 @@ use kelson_model::task::{CheckState, TaskState};
 use support::{FakeKernel, is_alive, script, start, wait_for, wait_gone, wait_number};
 
 #[tokio::test(flavor = "multi_thread")]
-async fn exit_statuses_and_signals_are_told_as_they_were() {
+async fn exit_statuses_and_signals_are_reported_unchanged() {
     let (kernel, directory) = (FakeKernel::start().await, tempfile::tempdir().unwrap());
     let agent = start(directory.path(), &kernel).await;
     kernel.run(1, &script("exit 0"));
@@ -86,7 +86,7 @@ async fn a_stopped_task_gets_its_signal_first() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_does_not_stop_within_its_grace_is_killed_with_everything_it_started() {
+async fn a_task_that_exceeds_its_grace_period_is_killed_with_its_descendants() {
     let (kernel, directory) = (FakeKernel::start().await, tempfile::tempdir().unwrap());
     let agent = start(directory.path(), &kernel).await;
     let mut template = script(
@@ -131,7 +131,7 @@ async fn a_process_that_left_the_session_dies_with_its_task_also_without_cgroups
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_directory_goes_only_when_the_kernel_says_so() {
+async fn the_directory_is_removed_only_on_the_order_of_the_kernel() {
     let (kernel, directory) = (FakeKernel::start().await, tempfile::tempdir().unwrap());
     let agent = start(directory.path(), &kernel).await;
     kernel.run(1, &script("exit 0"));
@@ -144,7 +144,7 @@ async fn the_directory_goes_only_when_the_kernel_says_so() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_environment_is_the_contracts_and_nothing_is_inherited() {
+async fn the_environment_is_as_documented_and_nothing_is_inherited() {
     let (kernel, directory) = (FakeKernel::start().await, tempfile::tempdir().unwrap());
     let agent = start(directory.path(), &kernel).await;
     let mut template = script("env | sort > seen; pwd > where");
@@ -192,7 +192,7 @@ async fn the_environment_is_the_contracts_and_nothing_is_inherited() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn files_are_laid_from_the_order_and_from_blobs_and_bad_ones_fail_the_task() {
+async fn files_are_written_from_the_order_and_from_blobs_and_bad_ones_fail_the_task() {
     let (kernel, directory) = (FakeKernel::start().await, tempfile::tempdir().unwrap());
     let agent = start(directory.path(), &kernel).await;
     let page = kernel.put_blob(b"<h1>${HOST}</h1>");
@@ -235,7 +235,7 @@ async fn files_are_laid_from_the_order_and_from_blobs_and_bad_ones_fail_the_task
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn an_agent_that_ends_stops_its_tasks_and_tells_the_kernel() {
+async fn an_exiting_agent_stops_its_tasks_and_notifies_the_kernel() {
     let (kernel, directory) = (FakeKernel::start().await, tempfile::tempdir().unwrap());
     let agent = start(directory.path(), &kernel).await;
     kernel.run(1, &script("exec sleep 1000"));

@@ -1,4 +1,4 @@
-//! Limits as the machine enforces them. Where it does not, each test says so and ends.
+//! Limits that the host enforces. Each test is skipped on a host that does not.
 #![expect(clippy::unwrap_used, clippy::indexing_slicing, reason = "tests")]
 
 use crate::support;
@@ -60,7 +60,7 @@ async fn a_task_above_its_memory_limit_is_killed_and_that_is_why() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_limit_changed_by_hand_is_reported_and_put_back() {
+async fn a_manually_changed_limit_is_reported_and_reverted() {
     let (kernel, directory) = (FakeKernel::start().await, tempfile::tempdir().unwrap());
     let agent = start(directory.path(), &kernel).await;
     if is_enforced(&kernel) {
@@ -227,22 +227,24 @@ async fn a_program_that_was_replaced_and_a_task_that_was_started_otherwise_are_r
     std::fs::write(path, spec.to_string()).unwrap();
     let mut elsewhere = config(directory.path(), &kernel);
     elsewhere.address = "127.0.0.2".to_owned();
-    // Only an agent that is started again looks at once.
-    let (laid, other) = (
+    // Only a restarted agent checks immediately.
+    let (rendered, other) = (
         directory.path().join("tasks/tsk_2/work/bin/run"),
         directory.path().join("other"),
     );
     std::fs::write(&other, format!("{program}# patched\n")).unwrap();
-    std::fs::rename(other, laid).unwrap();
+    std::fs::rename(other, rendered).unwrap();
     let agent = kelson_agent::Agent::start(elsewhere).await.unwrap();
-    let told = kernel.wait("the reports", |seen| {
-        let told = seen
+    let reported = kernel.wait("the reports", |seen| {
+        let reported = seen
             .drift
             .iter()
             .map(|it| format!("{} {}", it.task, it.field));
-        let told: std::collections::BTreeSet<String> = told.collect();
+        let reported: std::collections::BTreeSet<String> = reported.collect();
         let last = ["5 run/command", "5 run/env/KELSON_HOST_ADDRESS"];
-        last.iter().all(|it| told.contains(*it)).then_some(told)
+        last.iter()
+            .all(|it| reported.contains(*it))
+            .then_some(reported)
     });
     let all = [
         "1 run/args",
@@ -260,6 +262,6 @@ async fn a_program_that_was_replaced_and_a_task_that_was_started_otherwise_are_r
         "5 run/command",
         "5 run/env/KELSON_HOST_ADDRESS",
     ];
-    assert_eq!(Vec::from_iter(told.await), all);
+    assert_eq!(Vec::from_iter(reported.await), all);
     agent.stop(ShutdownMode::StopTasks).await;
 }

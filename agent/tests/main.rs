@@ -1,4 +1,4 @@
-//! The agent from outside: real programs, real shims, a kernel that pretends.
+//! Tests the agent with real programs, real shims and a fake kernel.
 //!
 //! One program, so that it is linked once. A file that is not named here is not tested, which
 //! `cargo xtask layers` refuses.

@@ -1,4 +1,4 @@
-//! Ports that something else on the machine uses.
+//! Ports that another process on the host uses.
 #![expect(clippy::unwrap_used, clippy::indexing_slicing, reason = "tests")]
 
 use crate::support;
@@ -9,7 +9,7 @@ use kelson_model::task::{CheckState, ExitCause, TaskState};
 use support::{FakeKernel, script};
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_task_never_passes_its_check_against_the_listener_of_a_stranger() {
+async fn a_task_never_passes_its_check_against_the_listener_of_another_process() {
     let (kernel, directory) = (FakeKernel::start().await, tempfile::tempdir().unwrap());
     let listen = || std::net::TcpListener::bind("127.0.0.1:0").unwrap();
     let (first, second, outside) = (listen(), listen(), listen());

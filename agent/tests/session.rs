@@ -1,4 +1,4 @@
-//! The session: what is told again, what is not done again, and what ends it.
+//! The session: what is resent, what is not repeated, and what ends it.
 #![expect(clippy::unwrap_used, clippy::indexing_slicing, reason = "tests")]
 
 use crate::support;
@@ -10,20 +10,20 @@ use kelson_proto::v1::{Goodbye, LogRequest, LogWindow, SessionEnd, kernel_messag
 use support::{FakeKernel, Seen, config, is_alive, script, start, wait_for};
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_was_not_acknowledged_is_told_again_and_nothing_is_started_again() {
+async fn unacknowledged_updates_are_resent_and_nothing_is_restarted() {
     let (kernel, directory) = (FakeKernel::start().await, tempfile::tempdir().unwrap());
     kernel.acknowledge(false);
     let agent = start(directory.path(), &kernel).await;
     kernel.run(1, &script("echo started >> times; exit 3"));
     let first = kernel.wait_over(1).await;
     kernel.acknowledge(true);
-    let told = kernel.seen().statuses.len();
+    let reported = kernel.seen().statuses.len();
     kernel.break_session();
     kernel.wait_attached(2).await;
     let again = kernel
         .wait("the end of tsk_1 again", |seen| {
             seen.statuses
-                .get(told..)?
+                .get(reported..)?
                 .iter()
                 .find(|one| one.task.0 == 1)
                 .cloned()
@@ -32,7 +32,7 @@ async fn what_was_not_acknowledged_is_told_again_and_nothing_is_started_again() 
     assert_eq!(again, first, "the same status with the same sequence");
     kernel.break_session();
     kernel.wait_attached(3).await;
-    // A task of its own comes after whatever would be told again.
+    // The update of a new task arrives after anything that would be resent.
     kernel.run(2, &script("exit 0"));
     kernel.wait_over(2).await;
     let ends = kernel
@@ -50,7 +50,7 @@ async fn what_was_not_acknowledged_is_told_again_and_nothing_is_started_again() 
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn tasks_go_on_without_a_session_and_the_id_stays() {
+async fn tasks_keep_running_without_a_session_and_the_id_stays() {
     let (kernel, directory) = (FakeKernel::start().await, tempfile::tempdir().unwrap());
     let agent = start(directory.path(), &kernel).await;
     kernel.run(1, &script("until [ -e go ]; do sleep 0.02; done; exit 4"));
@@ -112,20 +112,20 @@ async fn an_agent_whose_place_another_incarnation_has_taken_ends_and_leaves_its_
     );
     drop(agent);
     assert!(is_alive(pid));
-    // The lock is free at once: the next agent cleans up.
+    // The lock is free immediately: the next agent cleans up.
     let agent = wait_start(directory.path(), &kernel).await;
     agent.stop(ShutdownMode::StopTasks).await;
     assert!(!is_alive(pid));
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn an_agent_for_whose_tasks_nobody_asks_ends_them_if_it_was_told_to() {
+async fn a_disconnected_agent_stops_its_tasks_if_configured_to() {
     let (kernel, directory) = (FakeKernel::start().await, tempfile::tempdir().unwrap());
     let agent = start(directory.path(), &kernel).await;
     kernel.run(1, &script("exec sleep 1000"));
     let pid = kernel.wait_state(1, TaskState::Running).await.pid.unwrap();
     agent.stop(ShutdownMode::LeaveTasks).await;
-    for (end, dismissed, goes_on) in [
+    for (end, dismissed, continues) in [
         (SessionEnd::OtherCluster, ShutdownMode::LeaveTasks, true),
         (SessionEnd::Superseded, ShutdownMode::StopTasks, true),
         (SessionEnd::OtherCluster, ShutdownMode::StopTasks, false),
@@ -135,7 +135,7 @@ async fn an_agent_for_whose_tasks_nobody_asks_ends_them_if_it_was_told_to() {
         config.on_rejection = dismissed;
         let ended = run_agent(config, std::future::pending()).await;
         assert!(ended.unwrap_err().to_string().contains("another one"));
-        assert_eq!(is_alive(pid), goes_on, "{end:?}, {dismissed:?}");
+        assert_eq!(is_alive(pid), continues, "{end:?}, {dismissed:?}");
     }
 }
 
@@ -172,11 +172,11 @@ async fn an_agent_hears_with_its_lease_that_the_cas_have_changed() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_only_a_newer_kernel_says_does_not_end_the_session() {
+async fn a_message_of_a_newer_kernel_does_not_end_the_session() {
     let (kernel, directory) = (FakeKernel::start().await, tempfile::tempdir().unwrap());
     let agent = start(directory.path(), &kernel).await;
     kernel.wait_attached(1).await;
-    kernel.say_something_new();
+    kernel.send_unknown_message();
     kernel.run(1, &script("exit 0"));
     kernel.wait_over(1).await;
     assert_eq!(kernel.seen().attaches.len(), 1);
@@ -191,7 +191,7 @@ async fn a_member_that_is_behind_ends_nothing() {
     let pid = kernel.wait_state(1, TaskState::Running).await.pid.unwrap();
     kernel.be_behind(true);
     kernel.break_session();
-    // It is left each time, and says again what the agent knows.
+    // The agent leaves it each time, and it resends the members that the agent knows.
     kernel.wait_attached(4).await;
     let last = kernel.seen().attaches.last().cloned().unwrap();
     assert_eq!((last.index, last.session), (support::NEWEST, 4));
@@ -203,13 +203,13 @@ async fn a_member_that_is_behind_ends_nothing() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn an_agent_that_was_told_of_one_member_finds_the_others_when_that_one_is_lost() {
+async fn an_agent_configured_with_one_member_finds_the_others_when_that_one_is_lost() {
     let (first, second) = (FakeKernel::start().await, FakeKernel::start().await);
     let directory = tempfile::tempdir().unwrap();
     let agent = start(directory.path(), &first).await;
     first.wait_attached(1).await;
-    // It hears of one that has come meanwhile with its lease.
-    first.tell_members(&[&first, &second]);
+    // The agent learns of a new member with its lease.
+    first.announce_members(&[&first, &second]);
     let beats = first.seen().heartbeats;
     let has_heard = |seen: &Seen| (seen.heartbeats > beats + 2).then_some(());
     first.wait("two answers", has_heard).await;
@@ -225,14 +225,14 @@ async fn an_agent_goes_to_a_member_with_fewer_agents_only_if_that_one_takes_it()
     let agent = start(directory.path(), &first).await;
     first.wait_attached(1).await;
 
-    // Nobody listens there: the session goes on.
+    // That address has no listener: the session continues.
     first.ask_to_go("127.0.0.1:1");
     let beats = first.seen().heartbeats;
-    let goes_on = |seen: &Seen| (seen.heartbeats > beats + 1).then_some(());
-    first.wait("two heartbeats", goes_on).await;
+    let continues = |seen: &Seen| (seen.heartbeats > beats + 1).then_some(());
+    first.wait("two heartbeats", continues).await;
     assert_eq!(first.seen().attaches.len(), 1);
 
-    // This one takes the connection, and says nothing.
+    // This one accepts the connection, and never responds.
     let mute = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
     first.ask_to_go(&mute.local_addr().unwrap().to_string());
     first.wait_attached(2).await;

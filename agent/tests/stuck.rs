@@ -125,7 +125,7 @@ async fn a_stopped_shim_does_not_make_its_task_immortal() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_program_that_ends_under_a_stopped_shim_is_told_all_the_same() {
+async fn a_program_that_exits_under_a_stopped_shim_is_still_reported() {
     let (kernel, directory) = (FakeKernel::start().await, tempfile::tempdir().unwrap());
     let agent = begin(directory.path(), &kernel, true).await;
     kernel.run(
@@ -161,12 +161,12 @@ async fn a_stop_survives_the_agent_with_one_signal_and_one_grace() {
     signal(first.id(), "-9");
     first.wait().unwrap();
     let noted = record(directory.path(), "notes.json");
-    let told_before = kernel.seen().statuses.len();
+    let reported_before = kernel.seen().statuses.len();
 
     let agent = start(directory.path(), &kernel).await;
     let again = kernel
         .wait("tsk_1 again", |seen| {
-            seen.statuses.get(told_before).cloned()
+            seen.statuses.get(reported_before).cloned()
         })
         .await;
     assert_eq!(again.state, TaskState::Stopping);
@@ -191,21 +191,21 @@ async fn the_tasks_of_one_cluster_are_not_handed_to_another() {
     kernel.run(1, &script("exec sleep 1000"));
     let program = kernel.wait_state(1, TaskState::Running).await.pid.unwrap();
     agent.stop(ShutdownMode::LeaveTasks).await;
-    let told_before = kernel.seen().statuses.len();
+    let reported_before = kernel.seen().statuses.len();
     kernel.become_cluster("another");
-    let mut stranger = Agent::start(support::config(directory.path(), &kernel))
+    let mut other_agent = Agent::start(support::config(directory.path(), &kernel))
         .await
         .unwrap();
-    let error = stranger.wait_for_failure().await.to_string();
+    let error = other_agent.wait_for_failure().await.to_string();
     assert!(
         error.contains("test") && error.contains("another"),
         "{error}"
     );
-    stranger.stop(ShutdownMode::LeaveTasks).await;
+    other_agent.stop(ShutdownMode::LeaveTasks).await;
     assert!(is_alive(program));
     assert_eq!(
         kernel.seen().statuses.len(),
-        told_before,
+        reported_before,
         "not a word of it"
     );
     kernel.become_cluster("test");

@@ -9,7 +9,7 @@ use kelson_proto::v1::{TaskSpec, assignment};
 use support::{FakeKernel, is_alive, script, start, wait_gone};
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_its_new_cluster_does_not_know_goes_on_until_it_is_stopped_by_name() {
+async fn a_task_unknown_to_the_new_cluster_keeps_running_until_it_is_stopped_by_name() {
     let (kernel, directory) = (FakeKernel::start().await, tempfile::tempdir().unwrap());
     let agent = start(directory.path(), &kernel).await;
     kernel.run(1, &script("exec sleep 1000"));
@@ -21,21 +21,21 @@ async fn what_its_new_cluster_does_not_know_goes_on_until_it_is_stopped_by_name(
     prepare_takeover(directory.path()).unwrap();
     kernel.become_cluster("another");
     kernel.omit(1);
-    let told = async |times: usize| {
-        let told = kernel.wait("strangers", |seen| seen.strangers.get(times - 1).cloned());
-        let tasks = told.await.tasks.into_iter();
+    let reported = async |times: usize| {
+        let reported = kernel.wait("strangers", |seen| seen.strangers.get(times - 1).cloned());
+        let tasks = reported.await.tasks.into_iter();
         tasks.map(|task| task.task).collect::<Vec<u64>>()
     };
     let agent = start(directory.path(), &kernel).await;
-    assert_eq!(told(1).await, [1]);
+    assert_eq!(reported(1).await, [1]);
     // It is known after a restart too.
     agent.stop(ShutdownMode::LeaveTasks).await;
     let agent = start(directory.path(), &kernel).await;
-    assert_eq!(told(2).await, [1]);
+    assert_eq!(reported(2).await, [1]);
     assert!(is_alive(one) && is_alive(two));
     kernel.stop(1);
     wait_gone(one).await;
-    assert_eq!(told(3).await, [0_u64; 0]);
+    assert_eq!(reported(3).await, [0_u64; 0]);
     assert!(is_alive(two));
     agent.stop(ShutdownMode::StopTasks).await;
 }

@@ -1,4 +1,4 @@
-//! What tasks say to their schedulers and hear from them, from a shell script.
+//! Messages between a shell script and its scheduler.
 #![expect(clippy::unwrap_used, reason = "tests")]
 
 use crate::support;
@@ -8,7 +8,7 @@ use kelson_model::task::{TaskState, TaskStatus};
 use kelson_proto::v1::{self, kernel_message};
 use support::{FakeKernel, script, shim_exe, start, wait_for};
 
-/// Says something, waits until it is told something, and acknowledges that with its last words.
+/// Sends a message, waits for one, and acknowledges that with its last message.
 const SCRIPT: &str = r#"
 say() { printf '%s\n' "$1" | TALK; }
 say '{"body": {"done": 1}}' > said
@@ -17,16 +17,19 @@ say '{"ack": 5, "body": "bye"}'
 "#;
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_a_script_has_said_outlives_the_agent_and_it_hears_what_it_is_told() {
+async fn the_messages_of_a_script_outlive_the_agent_and_it_receives_those_sent_to_it() {
     let (kernel, directory) = (FakeKernel::start().await, tempfile::tempdir().unwrap());
     kernel.acknowledge(false);
     let agent = start(directory.path(), &kernel).await;
     let talk = format!("{} talk", shim_exe().display());
     kernel.run(1, &script(&SCRIPT.replace("TALK", &talk)));
-    let said = kernel.wait("what it says", |seen| seen.words.first().cloned());
-    let said = said.await;
+    let reported = kernel.wait("what it says", |seen| seen.words.first().cloned());
+    let reported = reported.await;
     let expected = (1, 1, vec![r#"{"done":1}"#.to_owned()]);
-    assert_eq!((said.task, said.first, said.said.clone()), expected);
+    assert_eq!(
+        (reported.task, reported.first, reported.said.clone()),
+        expected
+    );
     let work = directory.path().join("tasks/tsk_1/work");
     let read = |name: &str| std::fs::read_to_string(work.join(name)).unwrap_or_default();
     wait_for("the acknowledgement", || {
@@ -38,19 +41,19 @@ async fn what_a_script_has_said_outlives_the_agent_and_it_hears_what_it_is_told(
     kernel.acknowledge(true);
     let agent = start(directory.path(), &kernel).await;
     let again = kernel.wait("it once more", |seen| seen.words.get(1).cloned());
-    assert_eq!(again.await, said);
-    let told = v1::Told {
+    assert_eq!(again.await, reported);
+    let received = v1::Told {
         task: 1,
         first: 5,
         messages: vec![r#"{"go": true}"#.to_owned()],
     };
     kernel.send(kernel_message::Message::Assignments(v1::Assignments {
-        told: vec![told],
+        told: vec![received],
         ..v1::Assignments::default()
     }));
     assert_eq!(kernel.wait_over(1).await.state, TaskState::Finished);
     assert_eq!(read("told"), "{\"seq\":5,\"body\":{\"go\":true}}\n");
-    // Its last words came before its end.
+    // Its last message arrived before its exit.
     let seen = kernel.seen();
     let last = seen.words.last().unwrap();
     assert_eq!((last.first, last.taken), (2, 5));
@@ -66,15 +69,15 @@ async fn what_a_script_has_said_outlives_the_agent_and_it_hears_what_it_is_told(
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_end_of_a_task_waits_until_the_kernel_has_its_last_words() {
+async fn the_exit_of_a_task_is_reported_after_its_last_messages() {
     let (kernel, directory) = (FakeKernel::start().await, tempfile::tempdir().unwrap());
     kernel.acknowledge(false);
     let agent = start(directory.path(), &kernel).await;
     let talk = format!("{} talk", shim_exe().display());
     kernel.run(1, &script(&format!("echo '{{\"body\": 1}}' | {talk}")));
-    let said = kernel.wait("what it says", |seen| seen.words.first().cloned());
-    said.await;
-    // Another one begins after that, and its end is told.
+    let reported = kernel.wait("what it says", |seen| seen.words.first().cloned());
+    reported.await;
+    // Another one starts after that, and its exit is reported.
     kernel.run(2, &script("true"));
     kernel.wait_over(2).await;
     let is_over = |status: &TaskStatus| status.task.0 == 1 && status.state.is_terminal();

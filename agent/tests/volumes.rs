@@ -1,4 +1,4 @@
-//! Volumes, with real programs: bound into the task's directory where the machine allows that, and
+//! Volumes, with real programs: bind-mounted into the task's directory if the host allows that, and
 //! linked there.
 #![expect(clippy::unwrap_used, reason = "tests")]
 
@@ -48,14 +48,14 @@ pub(crate) fn run(kernel: &FakeKernel, task: u64, text: &str, size: u64, is_new:
     kernel.assign(task, 1, order);
 }
 
-/// Waits until the agent has said last that these are its volumes.
+/// Waits until the agent's latest report has these volumes.
 async fn wait_volumes(kernel: &FakeKernel, volumes: &[u64]) {
-    let is_told = |seen: &support::Seen| {
+    let is_reported = |seen: &support::Seen| {
         let last = seen.volumes.last();
         last.is_some_and(|last| last == volumes).then_some(())
     };
     kernel
-        .wait(&format!("the volumes {volumes:?}"), is_told)
+        .wait(&format!("the volumes {volumes:?}"), is_reported)
         .await;
 }
 
@@ -109,20 +109,20 @@ async fn a_volume_outlives_its_tasks_until_the_kernel_wants_it_deleted_and_no_ta
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_task_that_finds_its_volume_with_another_one_says_with_which() {
+async fn a_task_whose_volume_is_in_use_names_the_other_task() {
     let (kernel, directory) = (FakeKernel::start().await, tempfile::tempdir().unwrap());
     let agent = start(directory.path(), &kernel).await;
     run(&kernel, 1, "exec sleep 1000", 1 << 30, true);
     kernel.wait_state(1, TaskState::Running).await;
     run(&kernel, 2, "exec sleep 1000", 1 << 30, false);
     let reason = kernel.wait_over(2).await.exit.unwrap().reason;
-    let told = "tsk_1 still uses its volume vol_4; stop it with `kelson stop tsk_1`";
-    assert!(reason.contains(told), "{reason}");
+    let message = "tsk_1 still uses its volume vol_4; stop it with `kelson stop tsk_1`";
+    assert!(reason.contains(message), "{reason}");
     agent.stop(ShutdownMode::StopTasks).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_volume_that_is_too_full_or_gone_is_said_to_be_so() {
+async fn a_full_or_missing_volume_is_reported() {
     let (kernel, directory) = (FakeKernel::start().await, tempfile::tempdir().unwrap());
     let agent = start(directory.path(), &kernel).await;
     run(
@@ -157,9 +157,9 @@ async fn a_volume_that_is_too_full_or_gone_is_said_to_be_so() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn tasks_go_on_while_the_disk_of_the_volumes_hangs() {
+async fn tasks_keep_running_while_the_disk_of_the_volumes_hangs() {
     let (kernel, directory) = (FakeKernel::start().await, tempfile::tempdir().unwrap());
-    // Whoever opens it to read waits until somebody writes.
+    // Opening it for reading blocks until there is a writer.
     let place = directory.path().join("volumes/vol_9");
     std::fs::create_dir_all(place.join("data")).unwrap();
     let label = place.join("volume.json");

@@ -1,4 +1,4 @@
-//! Who gets through to what over TLS: people, agents, and whoever has shown nothing.
+//! Access control over TLS: users, agents and unauthenticated clients.
 
 #![expect(clippy::unwrap_used, clippy::indexing_slicing, reason = "tests")]
 
@@ -11,7 +11,7 @@ use kelson_kernel::api::serve_api;
 use kelson_kernel::raft::{Dialer as _, Lane};
 use kelson_kernel::{Kernel, MemberTrust, SUPPORTED_VERSIONS, SecureDialer, run_ca_rotation};
 use kelson_model::access::Role;
-use kelson_model::code::Code as Told;
+use kelson_model::code::Code as ErrorCode;
 use kelson_model::id::{AgentId, TokenId};
 use kelson_model::time::WallTime;
 use kelson_proto::v1::agent_message::Message as Up;
@@ -78,7 +78,7 @@ impl Stage {
         Dialer::secure(Addresses::from(self.address.clone()), tls)
     }
 
-    /// Sends a request as it stands; gives the number of the answer, and its body.
+    /// Sends a request unchanged, and returns the status and body of the response.
     pub(crate) async fn send(&self, own: Option<(Role, &str)>, request: String) -> (u16, Value) {
         let dialer = self.dialer(own, Protocol::Http1);
         let (mut stream, _) = dialer.connect().await.unwrap();
@@ -106,7 +106,7 @@ impl Stage {
         self.send(own, format!("{head}{body}")).await
     }
 
-    /// Sends a body as whoever has this token.
+    /// Sends a body with this token.
     pub(crate) async fn post_by_token(&self, token: &str, path: &str, body: Value) -> (u16, Value) {
         let body = body.to_string();
         let length = body.len();
@@ -118,7 +118,7 @@ impl Stage {
         self.send(None, request).await
     }
 
-    /// Asks as whoever has this token.
+    /// Sends a request with this token.
     pub(crate) async fn get_by_token(&self, token: &str, path: &str) -> (u16, Value) {
         let request = format!(
             "GET {path} HTTP/1.1\r\nHost: one.example:7460\r\nConnection: close\r\n\
@@ -127,7 +127,7 @@ impl Stage {
         self.send(None, request).await
     }
 
-    /// A token, as an administrator makes one; its id and its line.
+    /// Creates a token as an administrator, and returns its ID and its line.
     pub(crate) async fn token(&self, asked: Value) -> (String, String) {
         let admin = Some((Role::Admin, "admin"));
         let (number, made) = self.post(admin, "/v1/tokens", asked).await;
@@ -136,21 +136,21 @@ impl Stage {
         (text("id"), text("token"))
     }
 
-    /// A machine of this name joins.
+    /// Joins a node of this name.
     async fn enrol(&self, token: &str, key: &PrivateKey, name: &str) -> (u16, Value) {
         let asked = json!({"token": token, "request": key.csr().unwrap(),
             "joining": {"agent": {"directory": name, "name": name}}});
         self.post(None, "/v1/enrol", asked).await
     }
 
-    /// The number of an answer, and its body.
+    /// The status and body of a response.
     async fn get(&self, own: Option<(Role, &str)>, path: &str) -> (u16, Value) {
         let request =
             format!("GET {path} HTTP/1.1\r\nHost: one.example:7460\r\nConnection: close\r\n\r\n");
         self.send(own, request).await
     }
 
-    /// The first thing that an agent with this certificate is told when it says that it is `agent`.
+    /// The first message that an agent with this certificate receives when it claims to be `agent`.
     async fn attach(&self, own: Option<(Role, &str)>, agent: u64) -> Result<Down, Status> {
         let first = self.session(own, agent).await?.message().await?;
         Ok(first.unwrap().message.unwrap())
@@ -180,10 +180,10 @@ impl Stage {
                 ..Attach::default()
             })),
         };
-        // It has nothing more to say, and stays.
+        // It sends nothing more, and stays connected.
         let up = tokio_stream::iter([attach]).chain(futures_util::stream::pending());
-        let said = client.session(up).await?;
-        Ok(said.into_inner())
+        let seen = client.session(up).await?;
+        Ok(seen.into_inner())
     }
 }
 
@@ -205,13 +205,13 @@ fn issue(authority: &CertificateAuthority, role: Role, name: &str) -> KeyedCerti
 }
 
 #[tokio::test]
-async fn each_route_answers_those_whose_role_it_wants() {
+async fn each_route_requires_its_role() {
     let folder = tempfile::tempdir().unwrap();
     let stage = Stage::start(folder.path()).await;
     let admin = Some((Role::Admin, "admin"));
     let agent = Some((Role::Agent, "agt_7"));
-    let denied = Value::from(Told::Denied.id());
-    let unknown = Value::from(Told::Unauthenticated.id());
+    let denied = Value::from(ErrorCode::Denied.id());
+    let unknown = Value::from(ErrorCode::Unauthenticated.id());
     let (number, status) = stage.get(admin, "/v1/status").await;
     assert_eq!((number, &status["kind"]), (200, &Value::from("Status")));
     let (number, refused) = stage.get(agent, "/v1/status").await;
@@ -221,17 +221,17 @@ async fn each_route_answers_those_whose_role_it_wants() {
     for anybody in [admin, agent, None] {
         assert_eq!(stage.get(anybody, "/healthz").await.0, 200);
     }
-    // What nobody may ask for is refused, and not searched for.
+    // A forbidden request is refused before any look-up.
     assert_eq!(stage.get(None, "/v1/nothing").await.0, 401);
     assert_eq!(stage.get(admin, "/v1/nothing").await.0, 403);
 }
 
 #[tokio::test]
-async fn an_agent_speaks_for_itself_and_for_nobody_else() {
+async fn an_agent_acts_only_for_itself() {
     let folder = tempfile::tempdir().unwrap();
     let stage = Stage::start(folder.path()).await;
     let own = stage.attach(Some((Role::Agent, "agt_7")), 7).await.unwrap();
-    // It gets through, to hear that nobody has admitted it yet.
+    // It connects, and learns that it has not been admitted yet.
     let unknown = SessionEnd::UnknownAgent;
     assert!(
         matches!(&own, Down::Goodbye(Goodbye { end, .. }) if *end == unknown as i32),
@@ -259,7 +259,7 @@ async fn an_agent_speaks_for_itself_and_for_nobody_else() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_token_for_one_machine_lets_one_in_however_many_ask_at_once() {
+async fn a_single_use_token_admits_one_of_many_concurrent_nodes() {
     let folder = tempfile::tempdir().unwrap();
     let stage = Stage::start(folder.path()).await;
     let asked = json!({"role": "agent", "ttl": "60s", "uses": 1});
@@ -271,10 +271,10 @@ async fn a_token_for_one_machine_lets_one_in_however_many_ask_at_once() {
     assert_eq!(joined.len(), 1, "{answers:?}");
     let refused = answers.iter().filter(|(number, _)| *number == 409);
     for (_, refusal) in refused.clone() {
-        assert_eq!(refusal["error"]["code"], Told::TokenRefused.id());
+        assert_eq!(refusal["error"]["code"], ErrorCode::TokenRefused.id());
     }
     assert_eq!(refused.count(), 7);
-    // Who asks again with the same key is told the same, and is who it was told.
+    // A repeated request with the same key gets the same response and identity.
     let at = joined[0];
     let (number, again) = stage.enrol(&token, &keys[at], "one").await;
     assert_eq!((number, &again["id"]), (200, &answers[at].1["id"]));
@@ -283,14 +283,14 @@ async fn a_token_for_one_machine_lets_one_in_however_many_ask_at_once() {
     let own = KeyedCertificate::new(chain, key).unwrap();
     assert_eq!(own.info().identity.role, Role::Agent);
     assert_eq!(own.info().identity.name, again["id"].as_str().unwrap());
-    // With a token that is spent, or for people, nobody writes the log or fills the audit.
+    // A spent token or a user's token neither writes the log nor fills the audit.
     let (_, readers) = stage
         .token(json!({"role": "reader", "ttl": "60s", "uses": 0, "name": "ada"}))
         .await;
     let audited = stage.kernel.state().audit.len();
     for token in [&token, &readers] {
-        let stranger = PrivateKey::generate().unwrap();
-        assert_eq!(stage.enrol(token, &stranger, "two").await.0, 409);
+        let other_key = PrivateKey::generate().unwrap();
+        assert_eq!(stage.enrol(token, &other_key, "two").await.0, 409);
     }
     assert_eq!(stage.kernel.state().audit.len(), audited);
 }
@@ -326,7 +326,7 @@ async fn a_member_that_joins_gets_the_key_of_the_ca_and_an_agent_does_not() {
 }
 
 #[tokio::test]
-async fn a_machine_is_certified_again_as_what_it_is_and_a_person_is_not() {
+async fn a_node_renews_its_certificate_with_the_same_role_and_a_user_cannot() {
     let folder = tempfile::tempdir().unwrap();
     let stage = Stage::start(folder.path()).await;
     let key = PrivateKey::generate().unwrap();
@@ -343,7 +343,7 @@ async fn a_machine_is_certified_again_as_what_it_is_and_a_person_is_not() {
 }
 
 #[tokio::test]
-async fn a_new_ca_is_believed_beside_the_old_one_and_its_key_is_nobodys_to_ask_for() {
+async fn a_new_ca_is_trusted_beside_the_old_one_and_its_key_cannot_be_requested() {
     let folder = tempfile::tempdir().unwrap();
     let stage = Stage::start(folder.path()).await;
     let admin = Some((Role::Admin, "admin"));
@@ -357,23 +357,23 @@ async fn a_new_ca_is_believed_beside_the_old_one_and_its_key_is_nobodys_to_ask_f
         json!({"fingerprint": old, "certifies": true})
     );
     assert_eq!(report["items"][1]["certifies"], false);
-    let told = async {
+    let seen = async {
         loop {
-            let (_, told) = stage.get(None, "/v1/authorities").await;
-            if told["since"] != 0 {
-                break told;
+            let (_, seen) = stage.get(None, "/v1/authorities").await;
+            if seen["since"] != 0 {
+                break seen;
             }
         }
     };
-    let told = timeout(Duration::from_secs(60), told).await.unwrap();
-    let bundle = CaBundle::from_pem(told["authorities"].as_str().unwrap()).unwrap();
-    assert_eq!((bundle.fingerprints().len(), &told["certifies"]), (2, &old));
+    let seen = timeout(Duration::from_secs(60), seen).await.unwrap();
+    let bundle = CaBundle::from_pem(seen["authorities"].as_str().unwrap()).unwrap();
+    assert_eq!((bundle.fingerprints().len(), &seen["certifies"]), (2, &old));
     // Another member hands on its key, and that of no other CA.
     let other = CertificateAuthority::generate(stage.authority.cluster(), now()).unwrap();
     let key = json!(other.to_pem().expose());
     let path = "/v1/authorities/key?since=0";
     let member = Some((Role::Member, "mbr_2"));
-    let refused = Value::from(Told::CaRotationRefused.id());
+    let refused = Value::from(ErrorCode::CaRotationRefused.id());
     for (path, body) in [(path, &key), ("/v1/ca", &begin)] {
         let (number, answer) = stage.post(member, path, body.clone()).await;
         assert_eq!(
@@ -389,7 +389,7 @@ async fn a_new_ca_is_believed_beside_the_old_one_and_its_key_is_nobodys_to_ask_f
 }
 
 #[tokio::test]
-async fn no_ca_is_made_for_whoever_administers_less_than_the_cluster() {
+async fn only_a_cluster_administrator_creates_a_ca() {
     let folder = tempfile::tempdir().unwrap();
     let stage = Stage::start(folder.path()).await;
     let ask = async |own: (Role, &str), path: &str, change: Value| {
@@ -406,7 +406,7 @@ async fn no_ca_is_made_for_whoever_administers_less_than_the_cluster() {
 }
 
 #[tokio::test]
-async fn a_person_shows_a_token_and_is_let_in_where_and_while_it_holds() {
+async fn a_token_authenticates_a_user_within_its_scope_and_lifetime() {
     let folder = tempfile::tempdir().unwrap();
     let stage = Stage::start(folder.path()).await;
     let asked = json!({"role": "reader", "namespace": "shop", "name": "alice",
@@ -424,7 +424,7 @@ async fn a_person_shows_a_token_and_is_let_in_where_and_while_it_holds() {
     guess[middle] = if guess[middle] == b'0' { b'1' } else { b'0' };
     let guess = String::from_utf8(guess).unwrap();
     assert_eq!(stage.get_by_token(&guess, in_shop).await.0, 401);
-    // A machine's token says who joins, and nothing of who asks.
+    // A join token identifies a joining node, and authenticates no caller.
     let asked = json!({"role": "agent", "ttl": "60s", "uses": 1});
     let (_, joining) = stage.token(asked).await;
     assert_eq!(stage.get_by_token(&joining, in_shop).await.0, 401);
@@ -490,7 +490,7 @@ async fn a_post_cannot_choose_its_consistency() {
 }
 
 #[tokio::test]
-async fn a_role_that_was_granted_counts_at_once_and_until_it_is_revoked() {
+async fn a_granted_role_applies_immediately_and_until_it_is_revoked() {
     let folder = tempfile::tempdir().unwrap();
     let stage = Stage::start(folder.path()).await;
     let admin = Some((Role::Admin, "admin"));
@@ -503,49 +503,49 @@ async fn a_role_that_was_granted_counts_at_once_and_until_it_is_revoked() {
         assert_eq!(number, 200, "{answer}");
         answer["revision"].as_u64().unwrap()
     };
-    let is_let_in = async || stage.get_by_token(&token, "/v1/access").await.0 == 200;
-    assert!(!is_let_in().await);
+    let is_admitted = async || stage.get_by_token(&token, "/v1/access").await.0 == 200;
+    assert!(!is_admitted().await);
     let grant = json!({"who": "alice", "role": "admin", "namespace": "shop"});
     let revision = change(json!({"grant": grant})).await;
-    assert!(is_let_in().await);
-    // Whoever administers a namespace sees what is granted there, and no more.
+    assert!(is_admitted().await);
+    // The administrator of a namespace sees only the grants there.
     change(json!({"grant": {"who": "group:all", "role": "reader"}})).await;
     let (_, list) = stage.get_by_token(&token, "/v1/access").await;
     assert_eq!(list["items"].as_array().map(Vec::len), Some(1), "{list}");
     assert_eq!(list["items"][0]["by"], "admin (cli)");
     let check = "/v1/access/check?role=operator&namespace=shop/checkout";
-    let (_, told) = stage.get_by_token(&token, check).await;
+    let (_, seen) = stage.get_by_token(&token, check).await;
     let reason = "alice is admin in shop, by a grant to alice";
     assert_eq!(
-        (&told["allowed"], &told["reason"]),
+        (&seen["allowed"], &seen["reason"]),
         (&true.into(), &reason.into())
     );
-    // What the token says is granted as well.
+    // The role of the token is granted as well.
     change(json!({"grant": {"who": "alice", "role": "reader"}})).await;
-    let (_, told) = stage
+    let (_, seen) = stage
         .get_by_token(&token, "/v1/access/check?role=agent")
         .await;
     let reason =
         r#"permission denied: "alice" is reader and admin in shop, but the role agent is required"#;
-    assert_eq!(told["reason"], reason);
+    assert_eq!(seen["reason"], reason);
     let of_others = "/v1/access/check?role=reader&who=alice";
     assert_eq!(stage.get_by_token(&token, of_others).await.0, 403);
     assert!(change(json!({"revoke": {"who": "alice"}})).await > revision);
-    assert!(!is_let_in().await);
+    assert!(!is_admitted().await);
 }
 
 /// Whether a watch that has begun ends by itself.
 async fn reads_until_it_ends(mut stream: impl AsyncReadExt + Unpin) {
     let mut rest = Vec::new();
     let ended = timeout(Duration::from_secs(60), stream.read_to_end(&mut rest));
-    // It breaks off: nobody takes it for all there is.
+    // It fails, so that a client cannot take the stream for complete.
     drop(ended.await.unwrap());
     let text = String::from_utf8_lossy(&rest);
     assert!(!text.ends_with("0\r\n\r\n"), "{text}");
 }
 
 #[tokio::test]
-async fn what_lasts_ends_when_its_right_does() {
+async fn a_stream_ends_when_its_permission_does() {
     let folder = tempfile::tempdir().unwrap();
     let stage = Stage::start(folder.path()).await;
     let begin = async |ttl: &str| {
@@ -573,7 +573,7 @@ async fn what_lasts_ends_when_its_right_does() {
 }
 
 #[tokio::test]
-async fn a_machine_that_is_locked_out_is_cut_off_and_certified_no_more() {
+async fn a_locked_node_is_disconnected_and_gets_no_certificate() {
     let folder = tempfile::tempdir().unwrap();
     let stage = Stage::start(folder.path()).await;
     let asked = json!({"role": "agent", "ttl": "60s", "uses": 1});
@@ -604,12 +604,12 @@ async fn a_machine_that_is_locked_out_is_cut_off_and_certified_no_more() {
     let (number, refused) = stage.post(own, "/v1/renew", renew).await;
     assert_eq!(
         (number, &refused["error"]["code"]),
-        (403, &Told::LockedOut.id().into())
+        (403, &ErrorCode::LockedOut.id().into())
     );
 }
 
 #[tokio::test]
-async fn changes_and_refusals_are_told_with_who_asked_and_from_where() {
+async fn changes_and_denials_are_audited_with_the_caller_and_address() {
     let folder = tempfile::tempdir().unwrap();
     let stage = Stage::start(folder.path()).await;
     let admin = Some((Role::Admin, "admin"));
@@ -617,9 +617,9 @@ async fn changes_and_refusals_are_told_with_who_asked_and_from_where() {
     let (_, token) = stage.token(asked).await;
     let (_, list) = stage.get(admin, "/v1/audit").await;
     let row = &list["items"][0];
-    let told = [&row["actor"], &row["from"], &row["what"], &row["about"]];
-    assert_eq!(told, ["admin", "127.0.0.1", "createToken", "reader alice"]);
-    // Where nothing is new, it says where to go on.
+    let seen = [&row["actor"], &row["from"], &row["what"], &row["about"]];
+    assert_eq!(seen, ["admin", "127.0.0.1", "createToken", "reader alice"]);
+    // Without changes, it returns a token to resume from.
     let on = format!("/v1/audit?since={}", list["index"]);
     let (_, rest) = stage.get(admin, &on).await;
     assert_eq!((&rest["items"], &rest["gap"]), (&json!([]), &false.into()));
@@ -663,7 +663,7 @@ async fn an_agent_reads_no_file_that_is_not_of_its_tasks() {
 }
 
 #[tokio::test]
-async fn whoever_is_not_known_may_say_little() {
+async fn an_unauthenticated_client_may_send_little() {
     let folder = tempfile::tempdir().unwrap();
     let stage = Stage::start(folder.path()).await;
     let asked = json!({"token": "x".repeat(20_000)});
@@ -671,7 +671,7 @@ async fn whoever_is_not_known_may_say_little() {
 }
 
 #[tokio::test]
-async fn a_member_speaks_to_the_member_that_is_meant_and_to_no_other() {
+async fn a_member_connects_only_to_the_intended_member() {
     let folder = tempfile::tempdir().unwrap();
     let stage = Stage::start(folder.path()).await;
     let own = issue(&stage.authority, Role::Member, "mbr_2");
@@ -687,6 +687,9 @@ async fn a_member_speaks_to_the_member_that_is_meant_and_to_no_other() {
     };
     ask(1).await.unwrap();
     let refused = ask(3).await.unwrap_err();
-    let told = format!("{refused:?}");
-    assert!(told.contains("the server is mbr_1, not mbr_3"), "{told}");
+    let message = format!("{refused:?}");
+    assert!(
+        message.contains("the server is mbr_1, not mbr_3"),
+        "{message}"
+    );
 }

@@ -1,4 +1,4 @@
-//! What agents are told of their assignments, and how often.
+//! Which assignments agents receive, and how often.
 
 #![expect(clippy::unwrap_used, reason = "tests")]
 
@@ -26,22 +26,22 @@ use crate::support::{self, session};
 
 const DEADLINE: Duration = Duration::from_secs(60);
 
-/// The tasks whose assignments are told, one after another, up to this one.
-async fn told_up_to(agent: &mut Listener, last: u64) -> Vec<u64> {
-    let mut told = Vec::new();
-    while !told.contains(&last) {
+/// The tasks whose assignments are sent, in order, up to this one.
+async fn assigned_up_to(agent: &mut Listener, last: u64) -> Vec<u64> {
+    let mut reported = Vec::new();
+    while !reported.contains(&last) {
         if let Down::Assignments(page) = agent.next().await {
-            told.extend(page.tasks.iter().map(|one| one.task));
+            reported.extend(page.tasks.iter().map(|one| one.task));
         }
     }
-    told
+    reported
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn an_assignment_is_told_once_whatever_its_agent_says_of_the_task() {
+async fn an_assignment_is_sent_once_whatever_its_agent_reports_of_the_task() {
     let folder = tempfile::tempdir().unwrap();
     let (kernel, address, mut agent) = with_task(folder.path()).await;
-    assert_eq!(told_up_to(&mut agent, 1).await, [1]);
+    assert_eq!(assigned_up_to(&mut agent, 1).await, [1]);
     let running = v1::TaskStatus {
         task: 1,
         sequence: 1,
@@ -50,7 +50,7 @@ async fn an_assignment_is_told_once_whatever_its_agent_says_of_the_task() {
     };
     let statuses = vec![running];
     agent
-        .say(Up::Statuses(v1::StatusUpdates { statuses }))
+        .send_message(Up::Statuses(v1::StatusUpdates { statuses }))
         .await;
     let mut view = kernel.watch();
     let has_heard = |state: &State| {
@@ -69,9 +69,9 @@ async fn an_assignment_is_told_once_whatever_its_agent_says_of_the_task() {
         resources: BTreeMap::new(),
     };
     commit(&kernel, std::iter::once(second)).await;
-    assert_eq!(told_up_to(&mut agent, 2).await, [2]);
+    assert_eq!(assigned_up_to(&mut agent, 2).await, [2]);
 
-    // Nor does the next session hear more of it than that it is there.
+    // The next session also learns only that it exists.
     let mut next = Listener::resume(&address, 1, (1, 1), agent.index, "").await;
     next.attached().await;
     let pages = next.list().await;
@@ -81,7 +81,7 @@ async fn an_assignment_is_told_once_whatever_its_agent_says_of_the_task() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn ten_thousand_tasks_of_one_agent_are_told_in_pages_that_fit() {
+async fn ten_thousand_tasks_of_one_agent_are_sent_in_pages_that_fit() {
     let folder = tempfile::tempdir().unwrap();
     let kernel = support::start(folder.path()).await;
     let address = serve(&kernel).await;
@@ -91,7 +91,7 @@ async fn ten_thousand_tasks_of_one_agent_are_told_in_pages_that_fit() {
     drop(first);
     launch(&kernel, template(json!({})), agent, 10_000).await;
 
-    let says = |order| matches!(order, Order::Run(spec) if !spec.template_json.is_empty());
+    let reports = |order| matches!(order, Order::Run(spec) if !spec.template_json.is_empty());
     for (incarnation, reads_kin) in [(2, true), (3, false)] {
         let attach = v1::Attach {
             incarnation,
@@ -107,23 +107,23 @@ async fn ten_thousand_tasks_of_one_agent_are_told_in_pages_that_fit() {
         for page in pages {
             assert!(page.encoded_len() <= PAGE + 100);
             let mut orders = page.tasks.into_iter().filter_map(|task| task.order);
-            // The first says for all what they run, to whoever reads it so.
-            assert!(orders.next().is_some_and(says));
-            assert!(orders.all(|order| says(order) != reads_kin));
+            // The first carries the template for all, if the client supports that.
+            assert!(orders.next().is_some_and(reports));
+            assert!(orders.all(|order| reports(order) != reads_kin));
         }
     }
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn updates_that_an_agent_says_one_by_one_do_not_wait_for_an_entry_each() {
-    const SAID: u64 = 10_000;
+async fn updates_that_an_agent_sends_one_by_one_do_not_wait_for_an_entry_each() {
+    const UPDATES: u64 = 10_000;
     let folder = tempfile::tempdir().unwrap();
     let kernel = support::start_with_lease(folder.path(), DEADLINE).await;
     let mut agent = Listener::attach(&serve(&kernel).await, 0, 1, "").await;
     let id = AgentId(agent.attached().await.agent);
     launch(&kernel, template(json!({})), id, 1).await;
     let before = kernel.state().index;
-    for sequence in 1..=SAID {
+    for sequence in 1..=UPDATES {
         let statuses = vec![v1::TaskStatus {
             task: 1,
             sequence,
@@ -131,18 +131,18 @@ async fn updates_that_an_agent_says_one_by_one_do_not_wait_for_an_entry_each() {
             ..v1::TaskStatus::default()
         }];
         agent
-            .say(Up::Statuses(v1::StatusUpdates { statuses }))
+            .send_message(Up::Statuses(v1::StatusUpdates { statuses }))
             .await;
     }
     let mut acknowledged = Vec::new();
-    while acknowledged.last() != Some(&SAID) {
+    while acknowledged.last() != Some(&UPDATES) {
         if let Down::Acks(it) = agent.next().await {
             acknowledged.extend(it.acks.iter().map(|ack| ack.sequence));
         }
     }
-    assert!(acknowledged.into_iter().eq(1..=SAID));
+    assert!(acknowledged.into_iter().eq(1..=UPDATES));
     let entries = kernel.state().index.0 - before.0;
-    assert!(entries < SAID / 2, "{entries}");
+    assert!(entries < UPDATES / 2, "{entries}");
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -12,10 +12,10 @@ use serde_json::{Value, json};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
-use support::talker::{Talker, accept, framework, key, workload};
+use support::text_host::{TextHost, accept, framework, key, workload};
 use support::trio::{Start, until};
 
-/// Waits until a member's file of refusals has one with these words.
+/// Waits until a member's denial log has an entry with this text.
 pub(crate) async fn until_refusal_is_noted(data_dir: &Path, words: &str) {
     until(words, async || {
         let rows = std::fs::read_to_string(data_dir.join("refused.jsonl"));
@@ -24,7 +24,7 @@ pub(crate) async fn until_refusal_is_noted(data_dir: &Path, words: &str) {
     .await;
 }
 
-/// Asks, and says whether the answer was yes.
+/// Sends a request, and returns whether it succeeded.
 async fn is_done(address: &str, what: &str, body: Value) -> bool {
     let body = body.to_string();
     let length = body.len();
@@ -38,10 +38,10 @@ async fn is_done(address: &str, what: &str, body: Value) -> bool {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_promotion_a_transfer_a_reset_and_a_download_stand_in_the_audit() {
+async fn a_promotion_a_transfer_a_reset_and_a_download_are_audited() {
     let start = Start {
         lease: Duration::from_secs(10),
-        host: Arc::new(|| Arc::new(Talker::default())),
+        host: Arc::new(|| Arc::new(TextHost::default())),
     };
     let [first, _second, _third] = start.trio().await;
     let (kernel, address) = (&first.kernel, &first.address);
@@ -65,9 +65,9 @@ async fn a_promotion_a_transfer_a_reset_and_a_download_stand_in_the_audit() {
     let path = format!("/v1/audit?since={}", since.0);
     let list = support::get(address, &path).await.json();
     let rows = list.get("items").unwrap().as_array().unwrap().iter();
-    let told = |row: &Value| ["actor", "what", "about"].map(|field| row.get(field).cloned());
+    let reported = |row: &Value| ["actor", "what", "about"].map(|field| row.get(field).cloned());
     assert_eq!(
-        json!(rows.map(told).collect::<Vec<_>>()),
+        json!(rows.map(reported).collect::<Vec<_>>()),
         json!([
             ["somebody", "resetFramework", "birds in data"],
             ["somebody", "saveSnapshot", "the whole cluster"],

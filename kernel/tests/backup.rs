@@ -35,7 +35,7 @@ async fn save(kernel: &Kernel, file: &Path) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_new_cluster_begins_with_what_was_saved_and_takes_nobody_for_its_own() {
+async fn a_new_cluster_starts_from_a_backup_and_adopts_none_of_its_members() {
     let folder = tempfile::tempdir().unwrap();
     let (old, new) = (folder.path().join("old"), folder.path().join("new"));
     let file = folder.path().join("saved");
@@ -57,7 +57,7 @@ async fn a_new_cluster_begins_with_what_was_saved_and_takes_nobody_for_its_own()
     assert!(after.index.0 >= before.index.0 + 1_000_000);
     assert!(after.last_task.0 >= 1_000_000 && after.last_agent.0 >= 1_000_000);
     assert_eq!(other.blobs().get(&blob).unwrap(), vec![7; 3 << 20]);
-    // A client of the old cluster is told that nobody knows it.
+    // A client of the old cluster is rejected as unknown.
     match other.submit(weight(19)).await.unwrap() {
         Reply::Refused(refusal) => assert_eq!(refusal.code, Code::ClientExpired),
         other => panic!("taken for new: {other:?}"),
@@ -102,7 +102,7 @@ async fn one_survivor_that_does_not_run_is_enough() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn ids_go_on_behind_all_that_others_can_have_given_while_the_survivor_was_off() {
+async fn ids_continue_after_all_that_others_may_have_assigned_while_the_survivor_was_down() {
     const WEEK: u64 = 7 * 24 * 3600;
     let folder = tempfile::tempdir().unwrap();
     let (old, file) = (folder.path().join("old"), folder.path().join("saved"));

@@ -284,7 +284,7 @@ fn nothing_is_deleted_from_a_damaged_or_read_only_repository() {
 }
 
 #[test]
-fn the_control_plane_is_backed_up_at_once_and_after_a_key_rotation() {
+fn the_control_plane_is_backed_up_immediately_and_after_a_key_rotation() {
     let (mut leader, key) = (
         Leader::new(),
         ObjectKey::new("Cluster", ns("default"), "backup"),

@@ -1,4 +1,4 @@
-//! Blobs on several members: on a quorum before anybody may name them, and then on all.
+//! Blobs on several members: on a quorum before they may be referenced, and then on all.
 
 #![expect(clippy::unwrap_used, clippy::indexing_slicing, reason = "tests")]
 
@@ -16,7 +16,7 @@ use parking_lot::Mutex;
 use serde_json::json;
 
 use self::support::NoHost;
-use self::support::talker::{Talker, accept, framework};
+use self::support::text_host::{TextHost, accept, framework};
 use self::support::trio::{Peer, Start, leader, until};
 
 fn start() -> Start {
@@ -65,7 +65,7 @@ async fn a_blob_is_on_a_quorum_when_it_is_answered_and_on_all_members_soon() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_dead_member_holds_nobody_up_and_gets_what_it_has_missed() {
+async fn a_dead_member_blocks_no_upload_and_catches_up_later() {
     let start = start();
     let [a, b, c] = start.trio().await;
     let stopped = c.stop().await;
@@ -101,11 +101,11 @@ async fn any_member_gives_a_blob_that_it_has_lost_or_that_is_damaged() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_framework_is_in_force_although_the_leader_dies_right_after_its_commit() {
-    let hosts: Arc<Mutex<Vec<Arc<Talker>>>> = Arc::default();
+    let hosts: Arc<Mutex<Vec<Arc<TextHost>>>> = Arc::default();
     let made = Arc::clone(&hosts);
     let start = Start {
         host: Arc::new(move || {
-            let host = Arc::new(Talker::default());
+            let host = Arc::new(TextHost::default());
             made.lock().push(Arc::clone(&host));
             host as Arc<dyn SchedulerHost>
         }),
@@ -114,7 +114,7 @@ async fn a_framework_is_in_force_although_the_leader_dies_right_after_its_commit
     let mut peers = Vec::from(start.trio().await);
     let loaded_by = |digest: &Digest| {
         let hosts = hosts.lock();
-        let loaded = |host: &&Arc<Talker>| host.loaded.lock().contains(digest);
+        let loaded = |host: &&Arc<TextHost>| host.loaded.lock().contains(digest);
         hosts.iter().filter(loaded).count()
     };
     // Those who follow load a component too, long before one of them leads.

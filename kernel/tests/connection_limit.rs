@@ -27,21 +27,21 @@ async fn ask(connection: &mut Connection, path: &str, token: &str) -> String {
 }
 
 #[tokio::test]
-async fn whoever_never_shows_who_they_are_or_is_locked_out_loses_their_place() {
+async fn an_unauthenticated_or_locked_client_loses_its_connection() {
     let folder = tempfile::tempdir().unwrap();
     let stage = Stage::start(folder.path()).await;
     let asked = json!({"role": "reader", "name": "alice", "ttl": "1h", "uses": 0});
     let (_, token) = stage.token(asked).await;
     let dialer = stage.dialer(None, Protocol::Http1);
-    let (mut stranger, _) = dialer.connect().await.unwrap();
-    assert_eq!(ask(&mut stranger, "/healthz", "none").await, "200");
-    assert_eq!(ask(&mut stranger, "/v1/kinds", "none").await, "401");
+    let (mut unknown, _) = dialer.connect().await.unwrap();
+    assert_eq!(ask(&mut unknown, "/healthz", "none").await, "200");
+    assert_eq!(ask(&mut unknown, "/v1/kinds", "none").await, "401");
     let (mut alice, _) = dialer.connect().await.unwrap();
     assert_eq!(ask(&mut alice, "/v1/kinds", &token).await, "200");
     pause();
     advance(Duration::from_secs(60)).await;
     resume();
-    let ended = timeout(DEADLINE, stranger.read_u8()).await;
+    let ended = timeout(DEADLINE, unknown.read_u8()).await;
     ended.unwrap().unwrap_err();
     assert_eq!(ask(&mut alice, "/v1/kinds", &token).await, "200");
     let who = "alice".parse().unwrap();

@@ -24,7 +24,7 @@ use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Code, Status, Streaming};
 
 use crate::sessions::{commit, done, launch, template};
-use crate::support::talker::{self, Talker};
+use crate::support::text_host::{self, TextHost};
 use crate::support::trio::{DEADLINE, Start, leader, until};
 use crate::support::{self, NoHost, session};
 
@@ -589,20 +589,20 @@ async fn a_segmented_node_is_no_peer() {
 async fn a_held_request_wakes_its_service_through_a_follower_and_after_a_leader_change() {
     let start = Start {
         lease: DEADLINE,
-        host: Arc::new(|| Arc::new(Talker::default())),
+        host: Arc::new(|| Arc::new(TextHost::default())),
     };
     let mut peers = Vec::from(start.trio().await);
     let first = peers.remove(leader(&peers).await);
-    let pools = talker::framework(&first.kernel, "pools", "autoscale Pool 1", json!({})).await;
-    talker::accept(&first.kernel, vec![pools]).await;
+    let pools = text_host::framework(&first.kernel, "pools", "autoscale Pool 1", json!({})).await;
+    text_host::accept(&first.kernel, vec![pools]).await;
     until("the kind is installed", async || {
         let state = first.kernel.state();
-        let namespace = talker::key("Pool", "web").namespace;
+        let namespace = text_host::key("Pool", "web").namespace;
         state.framework_for("Pool", &namespace).is_some()
     })
     .await;
     let pools = [("web", 0), ("wiki", 0), ("worker", 2)].map(|(name, count)| {
-        let mut pool = talker::workload(talker::key("Pool", name));
+        let mut pool = text_host::workload(text_host::key("Pool", name));
         let mut spec = pool.spec.value();
         spec["instances"] = json!(count);
         spec["autoscale"] = json!({"min": 0, "max": 2, "concurrency": 1, "scaleDownAfter": "1s"});
@@ -610,7 +610,7 @@ async fn a_held_request_wakes_its_service_through_a_follower_and_after_a_leader_
         pool.spec = spec.into();
         pool
     });
-    talker::accept(&first.kernel, pools.into()).await;
+    text_host::accept(&first.kernel, pools.into()).await;
     register(&first.kernel, 1, "127.0.0.1").await;
     let proxy = RecordProxy {
         agent: AGENT,
@@ -625,7 +625,7 @@ async fn a_held_request_wakes_its_service_through_a_follower_and_after_a_leader_
         matches!(&snapshot[1], Change::PutService(web) if web.virtual_ip.is_some() && web.autoscaled.as_ref().unwrap().ports[0].service == Some(80))
     );
     let report_until = async |name: &str, is_idle: bool| {
-        let key = talker::key("Pool", name);
+        let key = text_host::key("Pool", name);
         let held = json!({"service": ScopedName::from_key(&key), "total": {"inFlight": 1}, "held": 1, "tasks": []});
         let report =
             json!({"windowMillis": 1, "services": Vec::from_iter((!is_idle).then_some(&held))});

@@ -61,7 +61,7 @@ async fn a_directory_in_use_is_left_alone() {
 }
 
 #[tokio::test]
-async fn what_a_crash_leaves_is_a_note_and_what_is_damaged_a_fault_with_its_place() {
+async fn crash_remains_are_a_note_and_damage_is_an_error_with_its_location() {
     let folder = tempfile::tempdir().unwrap();
     written(folder.path()).await;
     let log = only_file(folder.path().join("raft/log"));
@@ -99,7 +99,7 @@ async fn what_a_crash_leaves_is_a_note_and_what_is_damaged_a_fault_with_its_plac
 }
 
 #[tokio::test]
-async fn a_file_that_the_only_member_has_lost_is_a_fault_and_so_is_a_state_of_its_own() {
+async fn a_file_lost_by_the_only_member_is_an_error_and_so_is_a_diverged_state() {
     let folder = tempfile::tempdir().unwrap();
     let kernel = support::start(folder.path()).await;
     let digest = kernel.put_blob(b"a page".to_vec()).await.unwrap();

@@ -1,4 +1,4 @@
-//! A change of leader: what the new one does at once, and what it does not do again.
+//! A change of leader: what the new one does immediately, and what it does not repeat.
 
 #![expect(clippy::unwrap_used, clippy::indexing_slicing, reason = "tests")]
 
@@ -19,17 +19,17 @@ use parking_lot::Mutex;
 use serde_json::json;
 
 use support::session::{Session, attach};
-use support::talker::{Talker, accept, framework, key, workload};
+use support::text_host::{TextHost, accept, framework, key, workload};
 use support::trio::{Peer, Start, leader, until};
 
 /// Three members with a sandbox each.
-async fn trio() -> (Vec<Peer>, Vec<Arc<Talker>>) {
-    let hosts: Arc<Mutex<Vec<Arc<Talker>>>> = Arc::default();
+async fn trio() -> (Vec<Peer>, Vec<Arc<TextHost>>) {
+    let hosts: Arc<Mutex<Vec<Arc<TextHost>>>> = Arc::default();
     let made = Arc::clone(&hosts);
     let start = Start {
         lease: Duration::from_secs(2),
         host: Arc::new(move || {
-            let host = Arc::new(Talker::default());
+            let host = Arc::new(TextHost::default());
             made.lock().push(Arc::clone(&host));
             host as Arc<dyn SchedulerHost>
         }),
@@ -73,7 +73,7 @@ async fn a_component_that_is_not_compiled_yet_holds_up_nothing_but_its_own_frame
         tasks.filter(|task| task.object().kind == kind).count()
     };
     let (mut agent, _) = Session::attach(address, 0).await;
-    assert!(agent.say_beat(7).await);
+    assert!(agent.send_heartbeat(7).await);
     assert_eq!(agent.lease().await, Ok(7));
     let beating = tokio::spawn(agent.beat());
     until("the bird has a task", async || tasks("Bird") == 1).await;
@@ -95,7 +95,7 @@ async fn a_component_that_is_not_compiled_yet_holds_up_nothing_but_its_own_frame
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_new_leader_asks_only_whom_something_is_new_to_and_shows_that_alone() {
+async fn a_new_leader_runs_only_seats_with_changes_and_shows_only_those() {
     let (mut peers, mut hosts) = trio().await;
     let at = leader(&peers).await;
     let (first, broken) = (peers.remove(at), hosts.remove(at));
@@ -107,7 +107,7 @@ async fn a_new_leader_asks_only_whom_something_is_new_to_and_shows_that_alone() 
         framework: key("Framework", "birds"),
         namespace: namespace.parse().unwrap(),
     };
-    // For how many birds the scheduler of a namespace has asked for room.
+    // The number of birds that the scheduler of a namespace demands.
     let wanted = |kernel: &Kernel, namespace: &str| {
         let state = kernel.state();
         let known = state.seats.get(&seat(namespace));

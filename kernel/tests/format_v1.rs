@@ -1,10 +1,10 @@
 //! Data directories of earlier versions open: each from its snapshot and the entries after it, and
-//! from its entries alone. Both are of the first form of entries and snapshots.
+//! from its entries alone. Both have storage format 1.
 //!
 //! They were made by a `kelson dev` of their version on the quickstart: a rollout, a version that
-//! was rolled back, a service that fails, one that was deleted, and a field changed by hand. In
-//! `first-form` there are also a task that somebody stopped, an agent that ended and came back, and
-//! a change by hand that is only reported.
+//! was rolled back, a service that fails, one that was deleted, and a manually changed field.
+//! `first-form` also has a task that a user stopped, an agent that exited and returned, and a
+//! manual change that is only reported.
 
 #![expect(clippy::unwrap_used, reason = "tests")]
 
@@ -53,7 +53,7 @@ fn unpack(file: &Path, to: &Path) {
     fs::write(to.join(file.file_stem().unwrap()), bytes).unwrap();
 }
 
-/// The objects: key, generation and wished number of tasks.
+/// The objects: key, generation and desired number of tasks.
 fn objects(kernel: &Kernel) -> Vec<(String, u64, Option<u64>)> {
     let state = kernel.state();
     let objects = state.objects.values().map(|object| {
@@ -119,7 +119,7 @@ async fn opens(name: &str, with_snapshot: bool, is_whole: fn(&Kernel)) {
     let kernel = support::start(folder.path()).await;
     is_whole(&kernel);
     assert_eq!(kernel.state().cluster_version, CLUSTER_VERSION);
-    // And goes on from there, in the form of today.
+    // And continues from there, in the current format.
     support::write(&kernel, 100..110).await;
     kernel.member().snapshot_now().await.unwrap();
     support::write(&kernel, 110..120).await;
@@ -128,26 +128,26 @@ async fn opens(name: &str, with_snapshot: bool, is_whole: fn(&Kernel)) {
     drop(kernel);
     let again = support::start(folder.path()).await;
     is_whole(&again);
-    // Also in what nobody sees: when each row changed, and what has gone.
+    // Also in the hidden data: when each row changed, and what was deleted.
     assert!(again.state() == state);
 }
 
 #[tokio::test]
-async fn a_directory_of_the_version_before_opens_from_its_snapshot_and_goes_on() {
+async fn a_directory_of_the_previous_version_opens_from_its_snapshot_and_continues() {
     opens("before", true, is_before).await;
 }
 
 #[tokio::test]
-async fn a_directory_of_the_version_before_opens_from_its_entries_alone_and_goes_on() {
+async fn a_directory_of_the_previous_version_opens_from_its_entries_alone_and_continues() {
     opens("before", false, is_before).await;
 }
 
 #[tokio::test]
-async fn a_directory_of_the_last_first_form_opens_from_its_snapshot_and_goes_on() {
+async fn a_directory_of_the_last_format_1_opens_from_its_snapshot_and_continues() {
     opens("first-form", true, is_first_form).await;
 }
 
 #[tokio::test]
-async fn a_directory_of_the_last_first_form_opens_from_its_entries_alone_and_goes_on() {
+async fn a_directory_of_the_last_format_1_opens_from_its_entries_alone_and_continues() {
     opens("first-form", false, is_first_form).await;
 }

@@ -1,4 +1,4 @@
-//! Frameworks whose components say too much: each is at fault by itself, and the kernel goes on.
+//! Frameworks whose components return too much: each fails alone, and the kernel continues.
 
 #![expect(clippy::unwrap_used, clippy::indexing_slicing, reason = "tests")]
 
@@ -25,10 +25,10 @@ use parking_lot::Mutex;
 use serde_json::{Value, json};
 use tonic::Streaming;
 
-use self::support::talker::{Talker, accept, framework, key, workload};
+use self::support::text_host::{TextHost, accept, framework, key, workload};
 use self::support::trio::until;
 
-async fn start(data_dir: &Path, host: Arc<Talker>) -> Kernel {
+async fn start(data_dir: &Path, host: Arc<TextHost>) -> Kernel {
     let config = KernelConfig {
         data_dir: data_dir.to_owned(),
         lease: Duration::from_secs(10),
@@ -55,7 +55,7 @@ async fn judged(kernel: &Kernel, name: &str) -> Arc<Framework> {
 }
 
 #[tokio::test]
-async fn a_framework_that_says_too_much_is_at_fault_and_the_next_is_put_in_force() {
+async fn a_framework_with_too_much_output_fails_and_the_next_is_activated() {
     let folder = tempfile::tempdir().unwrap();
     let kernel = start(folder.path(), Arc::default()).await;
     let running = tokio::spawn(leader::run_leader(
@@ -92,9 +92,9 @@ async fn a_framework_that_says_too_much_is_at_fault_and_the_next_is_put_in_force
 async fn the_loop_is_not_late_while_a_component_may_still_be_compiled() {
     let folder = tempfile::tempdir().unwrap();
     let (held, hanging) = channel();
-    let host = Talker {
+    let host = TextHost {
         hanging: Mutex::new(Some(hanging)),
-        ..Talker::default()
+        ..TextHost::default()
     };
     let kernel = start(folder.path(), Arc::new(host)).await;
     tokio::spawn(leader::run_leader(
@@ -124,9 +124,9 @@ async fn the_loop_is_not_late_while_a_component_may_still_be_compiled() {
 }
 
 #[tokio::test]
-async fn a_component_that_no_framework_uses_any_more_is_let_go_of() {
+async fn an_unused_component_is_released() {
     let folder = tempfile::tempdir().unwrap();
-    let host = Arc::<Talker>::default();
+    let host = Arc::<TextHost>::default();
     let kernel = start(folder.path(), Arc::clone(&host)).await;
     tokio::spawn(leader::run_leader(
         kernel.clone(),
@@ -151,13 +151,13 @@ async fn a_component_that_no_framework_uses_any_more_is_let_go_of() {
     assert_eq!(*host.loaded.lock(), BTreeSet::from([new]));
 }
 
-/// The health in the next row of a Framework that a watch tells, and the token behind it.
+/// The health in the next row of a Framework that a watch returns, and the token after it.
 async fn next_health(rows: &mut Streaming<WatchBatch>) -> (Value, u64) {
     loop {
         let batch = tokio::time::timeout(Duration::from_secs(60), rows.message());
         let batch = batch.await.unwrap().unwrap().unwrap();
-        let mut told = batch.rows.iter();
-        if let Some(row) = told.find(|row| row.key.starts_with("Framework")) {
+        let mut received = batch.rows.iter();
+        if let Some(row) = received.find(|row| row.key.starts_with("Framework")) {
             let row: Value = serde_json::from_str(&row.json).unwrap();
             return (row["health"].clone(), batch.index);
         }
@@ -165,9 +165,9 @@ async fn next_health(rows: &mut Streaming<WatchBatch>) -> (Value, u64) {
 }
 
 #[tokio::test]
-async fn who_watches_is_told_when_the_first_turn_of_a_new_component_has_counted() {
+async fn a_watch_reports_when_the_first_turn_of_a_new_component_has_committed() {
     let folder = tempfile::tempdir().unwrap();
-    let host = Arc::<Talker>::default();
+    let host = Arc::<TextHost>::default();
     let kernel = start(folder.path(), Arc::clone(&host)).await;
     tokio::spawn(leader::run_leader(
         kernel.clone(),
@@ -200,15 +200,15 @@ async fn who_watches_is_told_when_the_first_turn_of_a_new_component_has_counted(
     assert_eq!(health, "Progressing");
     host.is_broken.store(false, Ordering::Relaxed);
     assert_eq!(next_health(&mut rows).await.0, "Healthy");
-    // So is whoever was away meanwhile.
+    // So is a client that was disconnected meanwhile.
     let mut rows = client.watch(from(token)).await.unwrap().into_inner();
     assert_eq!(next_health(&mut rows).await.0, "Healthy");
 }
 
 #[tokio::test]
-async fn a_component_on_probation_is_degraded_for_as_long_as_later_turns_are_void() {
+async fn a_component_on_probation_is_degraded_while_later_turns_abort() {
     let folder = tempfile::tempdir().unwrap();
-    let host = Arc::<Talker>::default();
+    let host = Arc::<TextHost>::default();
     let kernel = start(folder.path(), Arc::clone(&host)).await;
     tokio::spawn(leader::run_leader(
         kernel.clone(),
@@ -237,11 +237,11 @@ async fn a_component_on_probation_is_degraded_for_as_long_as_later_turns_are_voi
 }
 
 #[tokio::test]
-async fn an_upgrade_is_held_where_its_dry_run_has_more_to_say_than_is_kept() {
+async fn an_upgrade_is_blocked_if_its_dry_run_exceeds_the_output_limit() {
     let folder = tempfile::tempdir().unwrap();
-    let host = Arc::new(Talker {
+    let host = Arc::new(TextHost {
         has_forks: true,
-        ..Talker::default()
+        ..TextHost::default()
     });
     let kernel = start(folder.path(), Arc::clone(&host)).await;
     tokio::spawn(leader::run_leader(

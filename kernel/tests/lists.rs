@@ -8,7 +8,7 @@ use tempfile::TempDir;
 
 use crate::access::Stage;
 use crate::sessions::with_task;
-use crate::support::talker::{accept, workload};
+use crate::support::text_host::{accept, workload};
 use crate::support::{self, get};
 
 async fn with_objects() -> (TempDir, Stage, String) {

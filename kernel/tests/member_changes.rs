@@ -1,5 +1,5 @@
-//! Three members: any of them answers, one leads, and nothing that was answered is lost when that
-//! one goes.
+//! Three members: any of them answers, one leads, and no acknowledged write is lost when the leader
+//! fails.
 
 #![expect(
     clippy::unwrap_used,
@@ -62,9 +62,9 @@ async fn get(address: &str, path: &str) -> (u16, Value) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn any_member_takes_a_change_and_shows_it_at_once_and_all_come_to_the_same_state() {
+async fn any_member_accepts_a_change_and_shows_it_immediately_and_all_converge() {
     let peers = start().trio().await;
-    // A namespace that weighs 1 is as if nobody had said anything of it.
+    // A weight of 1 is the default.
     for (place, peer) in (2..).zip(&peers) {
         let client = format!("client-{place}");
         let reply = peer.kernel.submit(weight(&client, 1, place)).await.unwrap();
@@ -77,7 +77,7 @@ async fn any_member_takes_a_change_and_shows_it_at_once_and_all_come_to_the_same
             place,
             "it is shown where it was asked"
         );
-        // By lease it is as fresh everywhere: whoever does not lead asks the one that does.
+        // A lease read is as fresh everywhere: a follower asks the leader.
         for any in &peers {
             let (number, list) = get(&any.address, "/v1/namespaces?lease=true").await;
             let mut items = list["items"].as_array().unwrap().iter();
@@ -144,7 +144,7 @@ async fn a_stale_read_waits_for_the_index_that_it_names() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn five_members_lose_nothing_and_go_on_when_two_leaders_go_one_after_the_other() {
+async fn five_members_lose_nothing_and_continue_when_two_leaders_fail_in_turn() {
     let start = start();
     let mut peers = vec![start.found("a").await];
     for name in ["b", "c", "d", "e"] {
@@ -172,8 +172,7 @@ async fn five_members_lose_nothing_and_go_on_when_two_leaders_go_one_after_the_o
     }
 }
 
-/// Asks a member over the wire; nothing where it does not answer, or does not know what became of
-/// it.
+/// Sends a request to a member. `None` if it does not answer, or does not know the outcome.
 async fn ask(address: &str, submission: &Submission) -> Option<Answer> {
     let mut client = KernelClient::connect(format!("http://{address}"))
         .await
@@ -185,8 +184,8 @@ async fn ask(address: &str, submission: &Submission) -> Option<Answer> {
     Some(serde_json::from_str(&answer.answer_json).unwrap())
 }
 
-/// Writes numbers one after another, at whichever member answers, and gives those that were
-/// answered, each with the index of its entry.
+/// Writes consecutive numbers at any member that answers, and returns the acknowledged ones, each
+/// with the index of its entry.
 async fn write_load(
     addresses: Vec<String>,
     client: String,
@@ -228,7 +227,8 @@ async fn watch_events(address: &str, token: (u64, String)) -> tonic::Streaming<v
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn nothing_answered_is_lost_or_done_twice_when_the_leader_goes_and_a_watch_misses_nothing() {
+async fn no_acknowledged_write_is_lost_or_repeated_when_the_leader_fails_and_a_watch_misses_nothing()
+ {
     let start = start();
     let mut peers: Vec<Peer> = start.trio().await.into();
     let stop = watch::Sender::new(false);
@@ -308,16 +308,16 @@ async fn nothing_answered_is_lost_or_done_twice_when_the_leader_goes_and_a_watch
     for (client, numbers) in answered.iter().enumerate() {
         let namespace: Namespace = format!("client-{client}").parse().unwrap();
         let last = state.namespaces[&namespace].weight;
-        let (told, _) = numbers.last().copied().unwrap();
+        let (reported, _) = numbers.last().copied().unwrap();
         assert!(
-            last == told || last == told + 1,
-            "client {client}: {told} was answered, {last} is kept"
+            last == reported || last == reported + 1,
+            "client {client}: {reported} was answered, {last} is kept"
         );
     }
     for (message, times) in &seen {
         assert_eq!(*times, 1, "the watch saw {message} more than once");
     }
-    // Its last token says that it was told all up to there.
+    // Its last token shows that it has received everything up to there.
     let mut due = Vec::new();
     for (client, numbers) in answered.iter().enumerate() {
         let before = numbers.iter().filter(|(_, index)| *index <= token.0);
@@ -329,7 +329,7 @@ async fn nothing_answered_is_lost_or_done_twice_when_the_leader_goes_and_a_watch
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_member_is_removed_for_good_and_leadership_is_handed_over() {
+async fn a_member_is_removed_permanently_and_leadership_is_transferred() {
     let start = start();
     let peers = start.trio().await;
     let at = leader(&peers).await;
@@ -371,7 +371,7 @@ async fn a_member_is_removed_for_good_and_leadership_is_handed_over() {
         "{rows:?}"
     );
     assert!(rows.iter().any(|row| row.state == MemberState::Leader));
-    // Its place is another one's now, and its id nobody's.
+    // Another member has its place now, and its ID is unused.
     let description = MemberDescription {
         name: "d".to_owned(),
         address: "127.0.0.1:1".to_owned(),
@@ -383,7 +383,7 @@ async fn a_member_is_removed_for_good_and_leadership_is_handed_over() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn an_agent_whose_words_wait_for_the_log_holds_up_nobody_on_its_connection() {
+async fn an_agent_whose_messages_wait_for_the_log_blocks_no_other_on_its_connection() {
     let start = Start {
         lease: Duration::from_secs(120),
         ..start()
@@ -418,22 +418,22 @@ async fn an_agent_whose_words_wait_for_the_log_holds_up_nobody_on_its_connection
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn only_with_a_majority_leases_are_renewed_and_who_has_none_sends_its_agents_elsewhere() {
+async fn leases_are_renewed_only_with_a_quorum_and_a_member_without_one_redirects_its_agents() {
     let mut peers: Vec<Peer> = start().trio().await.into();
     let at = leader(&peers).await;
     let (mut of_follower, attached) = Session::attach(&peers[(at + 1) % 3].address, 0).await;
-    assert!(of_follower.say_beat(7).await);
+    assert!(of_follower.send_heartbeat(7).await);
     assert_eq!(of_follower.lease().await, Ok(7));
-    // The same agent, at the member that leads.
+    // The same agent, at the leader.
     let (mut of_leader, _) = Session::attach(&peers[at].address, attached.agent).await;
-    assert!(of_leader.say_beat(1).await);
+    assert!(of_leader.send_heartbeat(1).await);
     assert_eq!(of_leader.lease().await, Ok(1));
     let addresses: Vec<String> = peers.iter().map(|one| one.address.clone()).collect();
     let alone = peers.remove(at);
     for peer in peers {
         peer.stop().await;
     }
-    assert!(of_leader.say_beat(2).await);
+    assert!(of_leader.send_heartbeat(2).await);
     let goodbye = of_leader.goodbye().await;
     assert_eq!(goodbye.end(), v1::SessionEnd::Unavailable);
     assert_eq!(goodbye.members, addresses);
@@ -441,7 +441,7 @@ async fn only_with_a_majority_leases_are_renewed_and_who_has_none_sends_its_agen
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_member_that_ends_tells_its_agents_where_the_others_are() {
+async fn a_stopping_member_sends_its_agents_the_addresses_of_the_others() {
     let peers = start().trio().await;
     let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap().to_string();
@@ -449,7 +449,7 @@ async fn a_member_that_ends_tells_its_agents_where_the_others_are() {
     let kernel = peers[leader(&peers).await].kernel.clone();
     let ends = async { drop(ends.await) };
     tokio::spawn(kelson_kernel::api::run_api(kernel, listener, ends));
-    // It sends no heartbeat, so that no answer to one can tell it.
+    // It sends no heartbeat, so that no response to one can inform it.
     let (session, _) = Session::attach(&address, 0).await;
     drop(end);
     let goodbye = session.goodbye().await;
@@ -461,7 +461,7 @@ async fn a_member_that_ends_tells_its_agents_where_the_others_are() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn without_a_majority_a_member_says_what_it_has_to_whoever_asks_for_no_more() {
+async fn without_a_quorum_a_member_serves_stale_reads() {
     let mut peers: Vec<Peer> = start().trio().await.into();
     let alone = peers.remove(0);
     for peer in peers {
@@ -476,8 +476,8 @@ async fn without_a_majority_a_member_says_what_it_has_to_whoever_asks_for_no_mor
         assert_eq!(number, 200, "{path}: {answer}");
     }
     until("it says that it is not ready", async || {
-        let (number, said) = get(&alone.address, "/readyz").await;
-        number == 503 && said.to_string().contains("no contact with a leader")
+        let (number, reported) = get(&alone.address, "/readyz").await;
+        number == 503 && reported.to_string().contains("no contact with a leader")
     })
     .await;
 }

@@ -20,7 +20,7 @@ use kelson_state::Reply;
 use serde_json::json;
 
 use support::session::Session;
-use support::talker::{Talker, accept, framework, key, workload};
+use support::text_host::{TextHost, accept, framework, key, workload};
 use support::trio::{Peer, Start, until};
 use support::{Answer, get, get_with, serve};
 
@@ -30,14 +30,13 @@ async fn scrape(address: &str) -> Answer {
     get_with(address, "/metrics", accept).await
 }
 
-/// Reads a page as strictly as OpenMetrics 1.0 is written: a scraper throws all of it away for one
-/// line that it does not take.
+/// Parses a page strictly by OpenMetrics 1.0: a scraper discards all of it for one invalid line.
 fn samples(page: &str) -> BTreeMap<String, f64> {
     let body = page.strip_suffix("# EOF\n").unwrap();
     let mut families = BTreeSet::new();
     let mut samples = BTreeMap::new();
     let mut buckets: BTreeMap<&str, Vec<(f64, f64)>> = BTreeMap::new();
-    // What is being told: all of a family stands together, behind its help and its kind.
+    // The current family: its samples are contiguous, after its help and its type.
     let (mut family, mut kind) = ("", "");
     for line in body.lines() {
         if let Some(described) = line.strip_prefix("# HELP ") {
@@ -90,8 +89,7 @@ fn is_name(text: &str) -> bool {
     text.bytes().all(is_part) && !text.starts_with(|first: char| first.is_ascii_digit())
 }
 
-/// The labels that stand between braces, each once; a value ends at the first quote that is not
-/// spelt out.
+/// The labels between braces, each once; a value ends at the first unescaped quote.
 fn labels(text: &str) -> BTreeMap<&str, String> {
     let mut labels = BTreeMap::new();
     let mut rest = text;
@@ -150,7 +148,7 @@ async fn a_scraper_reads_what_a_member_does() {
         ))
     };
     assert_eq!(answers("/v1/info", 200), 1.0);
-    // What strangers ask for makes no name of its own.
+    // Unknown paths of unauthenticated clients create no label value.
     assert_eq!(answers("none", 404), 2.0);
     assert_eq!(get(&address, "/healthz").await.body, "ok\n");
 }
@@ -209,7 +207,7 @@ async fn a_scraper_reads_what_keeps_a_source_back_for_as_long_as_it_does() {
 async fn at_work() -> Peer {
     let start = Start {
         lease: Duration::from_secs(60),
-        host: Arc::new(|| Arc::new(Talker::default())),
+        host: Arc::new(|| Arc::new(TextHost::default())),
     };
     let peer = start.found("a").await;
     let (agent, _) = Session::attach(&peer.address, 0).await;
@@ -224,7 +222,7 @@ async fn at_work() -> Peer {
 async fn rounds_turns_and_sessions_are_measured() {
     let peer = at_work().await;
     let read = async || samples(&scrape(&peer.address).await.body);
-    // One has said what it wants, and one has launched it.
+    // One has declared its demand, and one has launched it.
     until("two turns count", async || {
         read().await.get(r#"kelson_turns_total{outcome="counted"}"#) >= Some(&2.0)
     })

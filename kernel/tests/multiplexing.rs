@@ -44,7 +44,7 @@ impl Rack {
         Self { up, down }
     }
 
-    fn say(&self, tag: u64, up: Option<Up>) {
+    fn send_message(&self, tag: u64, up: Option<Up>) {
         let message = up.map(|up| v1::AgentMessage { message: Some(up) });
         // Its end is read.
         drop(self.up.send(v1::RackUp { tag, message }));
@@ -55,7 +55,7 @@ impl Rack {
             token: format!("directory-{tag}"),
             ..session::attach(agent)
         };
-        self.say(tag, Some(Up::Attach(attach)));
+        self.send_message(tag, Some(Up::Attach(attach)));
     }
 
     pub(crate) async fn next(&mut self) -> Result<(u64, Down), Status> {
@@ -75,7 +75,7 @@ impl Rack {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn each_agent_of_a_rack_is_told_its_own_and_ends_by_itself() {
+async fn each_agent_of_a_rack_gets_its_own_messages_and_ends_separately() {
     let folder = tempfile::tempdir().unwrap();
     let kernel = support::start_with_lease(folder.path(), DEADLINE).await;
     let mut rack = Rack::at(&kernel).await;
@@ -91,10 +91,10 @@ async fn each_agent_of_a_rack_is_told_its_own_and_ends_by_itself() {
         (20, Down::Assignments(page)) => assert_eq!(tasks(&[page]), BTreeSet::from([1, 2, 3])),
         other => panic!("{other:?}"),
     }
-    rack.say(10, None);
+    rack.send_message(10, None);
     assert!(matches!(rack.next().await, Ok((10, Down::Goodbye(_)))));
     for tag in [10, 30, 20] {
-        rack.say(tag, Some(Up::Heartbeat(v1::Heartbeat { number: 1 })));
+        rack.send_message(tag, Some(Up::Heartbeat(v1::Heartbeat { number: 1 })));
     }
     assert!(matches!(rack.next().await, Ok((20, Down::Renewed(_)))));
     rack.attach(10, 1);
@@ -113,7 +113,7 @@ async fn a_stream_of_twice_as_many_sessions_as_it_may_carry_is_ended() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_rack_that_says_nothing_is_ended() {
+async fn a_silent_rack_is_disconnected() {
     let folder = tempfile::tempdir().unwrap();
     let kernel = support::start_with_lease(folder.path(), Duration::from_millis(300)).await;
     assert_eq!(Rack::at(&kernel).await.end().await, Code::DeadlineExceeded);
@@ -139,15 +139,15 @@ async fn a_member_that_ends_sends_a_rack_away_and_ends_its_stream() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn agents_that_leave_and_close_at_once_are_offered_no_more() {
+async fn agents_that_leave_and_close_immediately_are_no_longer_offered() {
     let folder = tempfile::tempdir().unwrap();
     let kernel = support::start_with_lease(folder.path(), DEADLINE * 2).await;
     let mut rack = Rack::at(&kernel).await;
     for tag in 1..=20 {
         rack.attach(tag, 0);
         while !matches!(rack.next().await.unwrap(), (_, Down::Attached(_))) {}
-        rack.say(tag, Some(Up::Leaving(v1::Leaving {})));
-        rack.say(tag, None);
+        rack.send_message(tag, Some(Up::Leaving(v1::Leaving {})));
+        rack.send_message(tag, None);
     }
     let mut view = kernel.watch();
     let gone = view.wait_for(|state| {

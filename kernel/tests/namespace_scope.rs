@@ -1,8 +1,8 @@
-//! What somebody is told who may read in one namespace only.
+//! What a caller sees who may read in one namespace only.
 
 #![expect(clippy::unwrap_used, clippy::indexing_slicing, reason = "tests")]
 
-use kelson_model::code::Code as Told;
+use kelson_model::code::Code as ErrorCode;
 use kelson_model::drift::{DriftItem, DriftState, FieldDrift, Plane};
 use kelson_model::object::{DriftPolicy, ObjectKey};
 use kelson_model::principal::Principal;
@@ -14,9 +14,9 @@ use serde_json::{Value, json};
 use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
 
 use crate::access::Stage;
-use crate::support::talker::{accept, workload};
+use crate::support::text_host::{accept, workload};
 
-/// A change by hand of an object in a namespace.
+/// A manual change of an object in a namespace.
 fn drift_in(namespace: &str) -> DriftItem {
     DriftItem {
         object: ObjectKey::new("Service", namespace.parse().unwrap(), "web"),
@@ -40,7 +40,7 @@ fn drift_in(namespace: &str) -> DriftItem {
 }
 
 #[tokio::test]
-async fn the_faults_and_holds_of_a_shared_source_show_nothing_of_other_namespaces() {
+async fn the_errors_and_holds_of_a_shared_source_show_nothing_of_other_namespaces() {
     let folder = tempfile::tempdir().unwrap();
     let stage = Stage::start(folder.path()).await;
     let vault = json!({"kind": "Service", "namespace": "bank", "name": "vault"});
@@ -48,35 +48,42 @@ async fn the_faults_and_holds_of_a_shared_source_show_nothing_of_other_namespace
         "sync": "OutOfSync",
         "held": {"reason": "PruneConfirm", "confirm": null, "message": "it waits", "objects": [vault]},
         "kept": [{"object": vault, "reason": "BadFile", "message": "it stays"}],
-        "errors": [kelson_model::source::Fault::for_file(Told::Syntax, "bank/vault.yaml", "a tab", "")]});
-    let told = Submission {
+        "errors": [kelson_model::source::Fault::for_file(ErrorCode::Syntax, "bank/vault.yaml", "a tab", "")]});
+    let submission = Submission {
         client: "test".to_owned(),
         sequence: 1,
         since: ClusterTime(0),
         principal: Principal::new("reconciler", "test"),
         request: Request::ReportSource(serde_json::from_value(report).unwrap()),
     };
-    let reply = stage.kernel.submit(told).await.unwrap();
+    let reply = stage.kernel.submit(submission).await.unwrap();
     assert!(matches!(reply, Reply::Done { .. }), "{reply:?}");
-    for (namespace, is_told) in [(json!("shop"), false), (Value::Null, true)] {
+    for (namespace, is_reported) in [(json!("shop"), false), (Value::Null, true)] {
         let asked =
             json!({"role": "reader", "namespace": namespace, "name": "", "ttl": "60s", "uses": 0});
         let (_, token) = stage.token(asked).await;
         let (_, status) = stage
             .get_by_token(&token, "/v1/status?namespace=shop")
             .await;
-        assert_eq!(status.to_string().contains("vault"), is_told, "{status}");
-        assert_eq!(status["source"]["errors"][0]["code"], Told::Syntax.id());
+        assert_eq!(
+            status.to_string().contains("vault"),
+            is_reported,
+            "{status}"
+        );
+        assert_eq!(
+            status["source"]["errors"][0]["code"],
+            ErrorCode::Syntax.id()
+        );
         let (_, why) = stage
             .get_by_token(&token, "/v1/why?namespace=shop&name=web")
             .await;
         assert_eq!(why["lines"][0]["reason"], "NotKnown", "{why}");
-        assert_eq!(why.to_string().contains("vault"), is_told, "{why}");
+        assert_eq!(why.to_string().contains("vault"), is_reported, "{why}");
     }
 }
 
 #[tokio::test]
-async fn whoever_reads_in_one_namespace_is_told_of_that_one_and_of_no_other() {
+async fn a_reader_of_one_namespace_sees_no_other() {
     let folder = tempfile::tempdir().unwrap();
     let stage = Stage::start(folder.path()).await;
     let update = DriftReportUpdate {
@@ -84,14 +91,14 @@ async fn whoever_reads_in_one_namespace_is_told_of_that_one_and_of_no_other() {
         items: ["shop", "data"].map(drift_in).to_vec(),
         is_delta: false,
     };
-    let told = Submission {
+    let submission = Submission {
         client: "test".to_owned(),
         sequence: 1,
         since: ClusterTime(0),
         principal: Principal::new("reconciler", "test"),
         request: Request::RecordDrift(update),
     };
-    let reply = stage.kernel.submit(told).await.unwrap();
+    let reply = stage.kernel.submit(submission).await.unwrap();
     assert!(matches!(reply, Reply::Done { .. }), "{reply:?}");
     let asked = json!({"role": "reader", "namespace": "shop", "name": "alice",
         "ttl": "60s", "uses": 0});
@@ -129,7 +136,7 @@ async fn whoever_reads_in_one_namespace_is_told_of_that_one_and_of_no_other() {
 }
 
 #[tokio::test]
-async fn a_preview_is_of_the_own_namespace_and_its_refusals_tell_nothing_of_others() {
+async fn a_preview_covers_its_own_namespace_and_its_errors_reveal_nothing_of_others() {
     let folder = tempfile::tempdir().unwrap();
     let stage = Stage::start(folder.path()).await;
     let key = |space: &str, name: &str| ObjectKey::new("Flock", space.parse().unwrap(), name);
@@ -232,8 +239,8 @@ async fn a_team_sees_and_rolls_back_its_child_namespaces_and_nothing_else() {
         assert_eq!(get(path).await.0, 403, "{path}");
     }
     for (namespace, code) in [
-        ("shop/pay", Told::RollbackRefused),
-        ("shopping", Told::Denied),
+        ("shop/pay", ErrorCode::RollbackRefused),
+        ("shopping", ErrorCode::Denied),
     ] {
         let undo = json!({"undoRollout": {"object": key(namespace), "generation": 1, "to": 1}});
         let body = json!({"client": namespace, "sequence": 1, "since": 0, "principal": {"actor": "a", "via": "test"}, "request": undo});

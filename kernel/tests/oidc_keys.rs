@@ -1,4 +1,4 @@
-//! People who show a token of an identity provider.
+//! Users with a token of an identity provider.
 
 #![expect(clippy::unwrap_used, clippy::indexing_slicing, reason = "tests")]
 
@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 use crate::access::Stage;
 
 #[tokio::test]
-async fn a_token_of_the_provider_gives_what_was_granted_while_the_provider_is_believed() {
+async fn a_token_of_the_provider_gives_its_grants_while_the_provider_is_trusted() {
     let folder = tempfile::tempdir().unwrap();
     let stage = Stage::start(folder.path()).await;
     let change = async |change: Value| {
@@ -33,7 +33,7 @@ async fn a_token_of_the_provider_gives_what_was_granted_while_the_provider_is_be
     assert_eq!(ask(TOKEN, "shop").await, 200);
     assert_eq!(ask(TOKEN, "data").await, 403);
     assert_eq!(ask(&TOKEN.replace("DYLC", "DYLD"), "shop").await, 401);
-    // Nobody locks themselves out, or a group that they are in.
+    // Users cannot lock their own account, or a group that they are in.
     let mut in_a_group = provider("kelson");
     in_a_group["provider"]["groupsClaim"] = "sub".into();
     change(in_a_group).await;

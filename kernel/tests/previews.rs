@@ -20,12 +20,12 @@ use tokio::net::TcpStream;
 use tokio::sync::{RwLock, watch};
 use tokio::task::JoinSet;
 
-use crate::support::talker::{Talker, accept, framework, key, workload};
+use crate::support::text_host::{TextHost, accept, framework, key, workload};
 use crate::support::{config, serve};
 
 /// A sandbox on whose forks a scheduler wants three turns, each of which waits for the gate.
 struct Gated {
-    talker: Talker,
+    text_host: TextHost,
     gate: RwLock<()>,
     counts: watch::Sender<Counts>,
 }
@@ -45,7 +45,7 @@ impl SchedulerHost for Gated {
         words: &[u8],
         may: &Limits,
     ) -> Result<Description, ComponentLoadError> {
-        self.talker.load(digest, words, may)
+        self.text_host.load(digest, words, may)
     }
     fn unload(&self, _: &Digest) {}
     fn validate(&self, _: &Digest, _: &str, _: &str) -> Result<Vec<Problem>, TurnError> {
@@ -114,7 +114,7 @@ async fn one_preview_more_than_32_is_refused_and_one_whose_client_has_left_takes
     let folder = tempfile::tempdir().unwrap();
     let (counts, mut counted) = watch::channel(Counts::default());
     let host = Arc::new(Gated {
-        talker: Talker::default(),
+        text_host: TextHost::default(),
         gate: RwLock::new(()),
         counts,
     });

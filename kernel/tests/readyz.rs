@@ -1,5 +1,4 @@
-//! What is said of a loop of the kernel that stands still: to whoever asks whether it is ready, and
-//! in the status.
+//! How a stalled loop of the kernel is reported: in the readiness check, and in the status.
 
 #![expect(clippy::unwrap_used, clippy::indexing_slicing, reason = "tests")]
 
@@ -22,7 +21,7 @@ fn of<'a>(body: &'a Value, list: &str, name: &str) -> Option<&'a Value> {
 }
 
 #[tokio::test]
-async fn a_loop_that_is_late_or_has_ended_makes_its_kernel_unready_and_stands_in_the_status() {
+async fn a_late_or_exited_loop_makes_its_kernel_unready_and_appears_in_the_status() {
     let folder = tempfile::tempdir().unwrap();
     let kernel = support::start(folder.path()).await;
     let address = support::serve(&kernel).await;
@@ -35,8 +34,8 @@ async fn a_loop_that_is_late_or_has_ended_makes_its_kernel_unready_and_stands_in
     let (_, status) = get(&address, "/v1/status").await;
     assert_eq!(of(&status, "late", "probe"), None);
 
-    let heart = kernel.watchdog().register("probe");
-    heart.working("stands still", Duration::ZERO);
+    let heartbeat = kernel.watchdog().register("probe");
+    heartbeat.working("stands still", Duration::ZERO);
     let (number, ready) = get(&address, "/readyz").await;
     assert_eq!((number, &ready["ready"]), (503, &Value::Bool(false)));
     let late = of(&ready, "loops", "probe").unwrap();
@@ -47,7 +46,7 @@ async fn a_loop_that_is_late_or_has_ended_makes_its_kernel_unready_and_stands_in
     let (_, status) = get(&address, "/v1/status").await;
     assert_eq!(of(&status, "late", "probe").unwrap()["state"], "late");
 
-    heart.waiting("for more", None);
+    heartbeat.waiting("for more", None);
     kernel
         .watchdog()
         .set_check("probe", || Some("the disk is full".to_owned()));
@@ -59,7 +58,7 @@ async fn a_loop_that_is_late_or_has_ended_makes_its_kernel_unready_and_stands_in
     );
     kernel.watchdog().set_check("probe", || None);
     assert_eq!(get(&address, "/readyz").await.0, 200);
-    drop(heart);
+    drop(heartbeat);
     let (number, ready) = get(&address, "/readyz").await;
     assert_eq!(number, 503);
     assert_eq!(of(&ready, "loops", "probe").unwrap()["state"], "ended");

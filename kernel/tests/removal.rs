@@ -1,4 +1,4 @@
-//! Taking a member out, or letting one vote: never so that the voters cannot go on.
+//! Removing or promoting a member never costs the quorum.
 
 #![expect(clippy::unwrap_used, clippy::indexing_slicing, reason = "tests")]
 
@@ -172,11 +172,11 @@ async fn a_learner_votes_once_it_holds_every_blob_and_a_lost_one_holds_nothing_u
     })
     .await;
     let outcome = change(&first, MemberChange::Promote { member }).await;
-    let is_told = matches!(
+    let is_reported = matches!(
         &outcome,
         Err(MembersError::Admit(AdmitError::Refused(refusal))) if refusal.message.contains("blob")
     );
-    assert!(is_told, "{outcome:?}");
+    assert!(is_reported, "{outcome:?}");
     assert_eq!(voters(&first).len(), 1);
 
     std::fs::remove_dir(in_the_way).unwrap();

@@ -1,4 +1,4 @@
-//! Sessions over the wire: everything is told however much it is, and who may not go on learns why.
+//! Agent sessions over gRPC: lists of any size are sent, and a rejected agent learns why.
 
 #![expect(clippy::unwrap_used, clippy::panic, reason = "tests")]
 
@@ -169,7 +169,7 @@ impl Listener {
         Self::resume(address, agent, (incarnation, 0), 0, cluster).await
     }
 
-    /// Attaches with a session of an incarnation, and what was told up to an index.
+    /// Attaches with a session of an incarnation, which has received everything up to an index.
     pub(crate) async fn resume(
         address: &str,
         agent: u64,
@@ -199,7 +199,7 @@ impl Listener {
         Self::begin(address, attach).await
     }
 
-    /// Begins a session with these words.
+    /// Begins a session with this message.
     pub(crate) async fn begin(address: &str, attach: v1::Attach) -> Self {
         let (up, messages) = mpsc::channel(16);
         let this = Up::Attach(attach);
@@ -270,7 +270,7 @@ pub(crate) fn tasks(pages: &[v1::Assignments]) -> BTreeSet<u64> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_known_agent_attaches_without_an_entry_and_is_told_what_has_changed() {
+async fn a_known_agent_attaches_without_an_entry_and_receives_the_changes() {
     let folder = tempfile::tempdir().unwrap();
     let kernel = support::start(folder.path()).await;
     let address = serve(&kernel).await;
@@ -310,15 +310,15 @@ async fn long_contents_of_files_travel_as_blobs_and_short_ones_with_their_task()
     let files = json!([{"path": "long", "content": long}, {"path": "short", "content": "hello"}]);
     launch(&kernel, template(json!({"files": files})), id, 80).await;
 
-    let mut told = BTreeSet::new();
+    let mut reported = BTreeSet::new();
     let mut digest = None;
-    while told.len() < 80 {
+    while reported.len() < 80 {
         let Down::Assignments(page) = agent.next().await else {
             panic!("only changes are told");
         };
         assert!(page.encoded_len() < 80 * 1000, "{}", page.encoded_len());
         for task in page.tasks {
-            told.insert(task.task);
+            reported.insert(task.task);
             let Some(Order::Run(spec)) = task.order else {
                 panic!("not to be run: {task:?}");
             };
@@ -352,7 +352,7 @@ async fn long_contents_of_files_travel_as_blobs_and_short_ones_with_their_task()
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn who_may_not_attach_or_go_on_is_told_why() {
+async fn an_agent_that_may_not_attach_or_continue_gets_the_reason() {
     let folder = tempfile::tempdir().unwrap();
     let kernel = support::start(folder.path()).await;
     let address = serve(&kernel).await;
@@ -414,12 +414,12 @@ async fn a_silent_agent_is_unreachable_after_one_lease_and_its_session_knows() {
 }
 
 impl Listener {
-    pub(crate) async fn say(&self, message: Up) {
+    pub(crate) async fn send_message(&self, message: Up) {
         let message = Some(message);
         self.up.send(v1::AgentMessage { message }).await.unwrap();
     }
 
-    /// Waits for a question about an output; its number.
+    /// Waits for a request for an output, and returns its number.
     async fn asked(&mut self) -> u64 {
         loop {
             if let Down::Log(request) = self.next().await {
@@ -448,7 +448,7 @@ async fn read(mut stream: TcpStream) -> String {
     answer
 }
 
-/// Waits until everybody sees that the task has ended.
+/// Waits until every reader sees that the task has ended.
 async fn wait_ended(kernel: &Kernel) {
     let has_ended =
         |state: &kelson_state::State| state.tasks.iter().all(|task| task.state().is_terminal());
@@ -458,7 +458,7 @@ async fn wait_ended(kernel: &Kernel) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_volume_that_is_given_up_is_gone_once_its_agent_has_it_no_more() {
+async fn a_deleted_volume_is_gone_once_its_agent_has_removed_it() {
     let folder = tempfile::tempdir().unwrap();
     let kernel = support::start(folder.path()).await;
     let address = serve(&kernel).await;
@@ -486,18 +486,20 @@ async fn a_volume_that_is_given_up_is_gone_once_its_agent_has_it_no_more() {
         owned: true,
     };
     done(&kernel, Command::DeleteVolume(delete)).await;
-    let given_up = loop {
-        if let Down::DeleteVolumes(given_up) = agent.next().await {
-            break given_up.volumes;
+    let deleted = loop {
+        if let Down::DeleteVolumes(deleted) = agent.next().await {
+            break deleted.volumes;
         }
     };
-    assert_eq!(given_up, std::slice::from_ref(&volume));
+    assert_eq!(deleted, std::slice::from_ref(&volume));
     assert_eq!(kernel.state().volumes.len(), 1, "it is still there");
     let mut view = kernel.watch();
     // What the agent brings after that, from wherever, is kept.
     for volumes in [vec![], vec![volume]] {
         let count = volumes.len();
-        agent.say(Up::Volumes(v1::Volumes { volumes })).await;
+        agent
+            .send_message(Up::Volumes(v1::Volumes { volumes }))
+            .await;
         let has_heard = |state: &kelson_state::State| state.volumes.len() == count;
         let heard = tokio::time::timeout(DEADLINE, view.wait_for(has_heard)).await;
         drop(heard.unwrap().unwrap());
@@ -515,7 +517,7 @@ pub(crate) async fn with_task(folder: &std::path::Path) -> (Kernel, String, List
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn an_output_that_ends_early_or_is_not_there_says_so_with_a_code() {
+async fn a_truncated_or_missing_output_is_reported_with_a_code() {
     let folder = tempfile::tempdir().unwrap();
     let (kernel, address, mut agent) = with_task(folder.path()).await;
     let unknown = read(ask(&address, "task=tsk_9").await).await;
@@ -532,7 +534,7 @@ async fn an_output_that_ends_early_or_is_not_there_says_so_with_a_code() {
         fault: v1::LogFault::NotKept.into(),
         ..v1::LogChunk::default()
     };
-    agent.say(Up::Log(gone)).await;
+    agent.send_message(Up::Log(gone)).await;
     let answer = read(asking).await;
     assert!(
         answer.contains(Code::LogsUnavailable.id()),
@@ -548,13 +550,13 @@ async fn an_output_that_ends_early_or_is_not_there_says_so_with_a_code() {
     };
     let statuses = vec![end];
     agent
-        .say(Up::Statuses(v1::StatusUpdates { statuses }))
+        .send_message(Up::Statuses(v1::StatusUpdates { statuses }))
         .await;
     wait_ended(&kernel).await;
     let asking = ask(&address, "task=tsk_1").await;
     let request = agent.asked().await;
     agent
-        .say(Up::Log(v1::LogChunk {
+        .send_message(Up::Log(v1::LogChunk {
             request,
             end: true,
             message: "the output of tsk_1 is no longer retained".to_owned(),
@@ -576,10 +578,10 @@ async fn an_output_that_ends_early_or_is_not_there_says_so_with_a_code() {
             data: data.into(),
             ..v1::LogChunk::default()
         };
-        agent.say(Up::Log(chunk)).await;
+        agent.send_message(Up::Log(chunk)).await;
     }
-    // The agent goes once its words have arrived: a connection that is dropped takes with it
-    // what it has not carried yet.
+    // The agent leaves once its messages have arrived, since a dropped connection loses unsent
+    // data.
     let mut begun = String::new();
     while !begun.contains("first words") {
         let mut piece = [0; 1024];
@@ -608,7 +610,7 @@ async fn a_client_that_reads_nothing_of_an_output_holds_no_session() {
             data: vec![b'x'; data].into(),
             ..v1::LogChunk::default()
         };
-        agent.say(Up::Log(chunk)).await;
+        agent.send_message(Up::Log(chunk)).await;
     }
     let running = v1::TaskStatus {
         task: 1,
@@ -618,22 +620,22 @@ async fn a_client_that_reads_nothing_of_an_output_holds_no_session() {
     };
     let statuses = vec![running];
     agent
-        .say(Up::Statuses(v1::StatusUpdates { statuses }))
+        .send_message(Up::Statuses(v1::StatusUpdates { statuses }))
         .await;
     while !matches!(agent.next().await, Down::Acks(_)) {}
     drop(unread);
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_a_task_says_is_recorded_and_what_it_is_told_comes_until_it_has_taken_it() {
+async fn messages_from_a_task_are_recorded_and_those_to_it_are_resent_until_taken() {
     let folder = tempfile::tempdir().unwrap();
     let (kernel, address, mut agent) = with_task(folder.path()).await;
-    let say = |first, said: &[&str], taken| {
-        let said = said.iter().map(|body| (*body).to_owned()).collect();
+    let send_message = |first, messages: &[&str], taken| {
+        let messages = messages.iter().map(|body| (*body).to_owned()).collect();
         let words = v1::TaskWords {
             task: 1,
             first,
-            said,
+            said: messages,
             taken,
             recorded: 0,
         };
@@ -641,17 +643,18 @@ async fn what_a_task_says_is_recorded_and_what_it_is_told_comes_until_it_has_tak
         Up::Words(v1::Words { tasks })
     };
     while !matches!(agent.next().await, Down::Assignments(_)) {}
-    agent.say(say(1, &["1", "2"], 0)).await;
+    agent.send_message(send_message(1, &["1", "2"], 0)).await;
     assert_eq!(acked(&mut agent).await, (2, false));
     let send = Op::Send {
         task: TaskId(1),
         body: "[3]".to_owned(),
     };
     commit(&kernel, std::iter::once(send)).await;
-    let told = |pages: &[v1::Assignments]| {
-        let told = pages.iter().flat_map(|page| &page.told);
-        let told = told.map(|told| (told.task, told.first, told.messages.join(",")));
-        told.collect::<Vec<_>>()
+    let received = |pages: &[v1::Assignments]| {
+        let received = pages.iter().flat_map(|page| &page.told);
+        let received =
+            received.map(|received| (received.task, received.first, received.messages.join(",")));
+        received.collect::<Vec<_>>()
     };
     let expected = [(1, 1, "[3]".to_owned())];
     loop {
@@ -660,24 +663,24 @@ async fn what_a_task_says_is_recorded_and_what_it_is_told_comes_until_it_has_tak
         };
         if !page.told.is_empty() {
             assert!(page.tasks.iter().all(|task| task.order.is_none()));
-            assert_eq!(told(&[page]), expected);
+            assert_eq!(received(&[page]), expected);
             break;
         }
     }
-    // The next session is told once more, whatever it was told before.
+    // The next session gets it again, whatever the previous one received.
     let (cluster, index) = (kernel.state().cluster.clone(), kernel.state().index.0);
     let mut agent = Listener::resume(&address, 1, (1, 1), index, &cluster).await;
     agent.attached().await;
-    assert_eq!(told(&agent.list().await), expected);
-    agent.say(say(3, &[], 1)).await;
+    assert_eq!(received(&agent.list().await), expected);
+    agent.send_message(send_message(3, &[], 1)).await;
     assert_eq!(acked(&mut agent).await, (2, false));
     let state = kernel.state();
     let talk = state.mailbox_of(TaskId(1)).unwrap();
     assert_eq!((talk.last_received, talk.first_waiting()), (2, None));
 }
 
-/// Up to where the messages of the one task that says something are recorded, and whether it is to
-/// say the rest again.
+/// Up to where the messages of the only sending task are recorded, and whether it must resend the
+/// rest.
 async fn acked(agent: &mut Listener) -> (u64, bool) {
     loop {
         if let Down::WordAcks(acks) = agent.next().await {

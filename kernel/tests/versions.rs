@@ -27,7 +27,7 @@ async fn a_kernel_alone_lets_its_cluster_have_what_it_knows_once() {
 }
 
 #[tokio::test]
-async fn a_kernel_that_is_too_old_for_its_cluster_stops_and_says_so_also_when_started_again() {
+async fn a_kernel_too_old_for_its_cluster_stops_with_an_error_also_after_a_restart() {
     let folder = tempfile::tempdir().unwrap();
     let kernel = support::start(folder.path()).await;
     let newer = CLUSTER_VERSION + 1;
@@ -40,6 +40,6 @@ async fn a_kernel_that_is_too_old_for_its_cluster_stops_and_says_so_also_when_st
         panic!("{error}");
     };
     assert!(refusal.code == Code::BinaryTooOld, "{refusal}");
-    let told = format!("the cluster has version {newer}");
-    assert!(refusal.message.contains(&told), "{refusal}");
+    let message = format!("the cluster has version {newer}");
+    assert!(refusal.message.contains(&message), "{refusal}");
 }

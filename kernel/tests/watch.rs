@@ -1,4 +1,4 @@
-//! The watch: everything at first, then each change once, and a token to go on from.
+//! The watch: everything at first, then each change once, and a token to resume from.
 
 #![expect(clippy::unwrap_used, reason = "tests")]
 
@@ -31,7 +31,7 @@ async fn next(stream: &mut Streaming<WatchBatch>) -> WatchBatch {
 }
 
 #[tokio::test]
-async fn a_watch_goes_on_from_its_token_without_losing_or_repeating_a_row() {
+async fn a_watch_resumes_from_its_token_without_losing_or_repeating_a_row() {
     let folder = tempfile::tempdir().unwrap();
     let kernel = support::start(folder.path()).await;
     support::write(&kernel, 1..4).await;
@@ -74,7 +74,7 @@ async fn a_token_of_another_cluster_begins_again_although_this_one_has_such_an_i
     support::write(&kernel, 1..3).await;
     let mut client = KernelClient::connect(serve(&kernel).await).await.unwrap();
     let own = kernel.state().cluster.clone();
-    for (cluster, told) in [(own.clone(), (false, 0)), ("other".to_owned(), (true, 2))] {
+    for (cluster, reported) in [(own.clone(), (false, 0)), ("other".to_owned(), (true, 2))] {
         let request = WatchRequest {
             kinds: vec!["event".to_owned()],
             resume: kernel.state().index.0,
@@ -82,13 +82,13 @@ async fn a_token_of_another_cluster_begins_again_although_this_one_has_such_an_i
             ..WatchRequest::default()
         };
         let batch = next(&mut client.watch(request).await.unwrap().into_inner()).await;
-        assert_eq!((batch.restart, batch.rows.len()), told);
+        assert_eq!((batch.restart, batch.rows.len()), reported);
         assert_eq!(batch.cluster, own);
     }
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_brief_watch_tells_of_a_task_once_somebody_has_ended_it() {
+async fn a_brief_watch_reports_a_task_once_it_is_stopped() {
     let folder = tempfile::tempdir().unwrap();
     let (_kernel, address, agent) = with_task(folder.path()).await;
     let mut client = KernelClient::connect(address).await.unwrap();
@@ -115,7 +115,7 @@ async fn a_brief_watch_tells_of_a_task_once_somebody_has_ended_it() {
         (TaskState::Running, None),
         (TaskState::Failed, Some(killed)),
     ];
-    let mut told: Vec<Vec<String>> = Vec::new();
+    let mut reported: Vec<Vec<String>> = Vec::new();
     for (sequence, (state, exit)) in (1..).zip(steps) {
         let status = TaskStatus {
             task: 1,
@@ -125,14 +125,16 @@ async fn a_brief_watch_tells_of_a_task_once_somebody_has_ended_it() {
             ..TaskStatus::default()
         };
         let statuses = vec![status];
-        agent.say(Up::Statuses(StatusUpdates { statuses })).await;
+        agent
+            .send_message(Up::Statuses(StatusUpdates { statuses }))
+            .await;
         let batch = next(&mut rows).await;
         assert!(batch.index > begun && !batch.restart, "{batch:?}");
-        told.push(batch.rows.into_iter().map(|row| row.key).collect());
+        reported.push(batch.rows.into_iter().map(|row| row.key).collect());
     }
     // Its object counts it among those that run, and then no more: that is no row.
-    assert_eq!(told, [Vec::new(), vec!["tsk_1".to_owned()]]);
-    // Whoever begins to watch now is told of it at once.
-    let mut anew = client.watch(request).await.unwrap().into_inner();
-    assert_eq!(kinds(next(&mut anew).await), ["object", "task"]);
+    assert_eq!(reported, [Vec::new(), vec!["tsk_1".to_owned()]]);
+    // A watch that starts now gets it immediately.
+    let mut restarted = client.watch(request).await.unwrap().into_inner();
+    assert_eq!(kinds(next(&mut restarted).await), ["object", "task"]);
 }

@@ -1,4 +1,4 @@
-//! Who may do what, with the real program: what docs/operate/access.md says is so.
+//! Access control with the real binary matches docs/operate/access.md.
 
 use std::time::Instant;
 
@@ -6,8 +6,8 @@ use kelson_model::code::Code;
 use kelson_testkit::Cli;
 use kelson_testkit::manifest::service;
 
+use crate::bootstrap::{Member, init_cluster};
 use crate::cluster::DEADLINE;
-use crate::founded::{Member, found};
 use crate::operate::Operator;
 use crate::scraper::Scraper;
 
@@ -48,9 +48,9 @@ fn a_plan_shows_what_its_token_may_read(cli: &Cli, reader: &str, local: &str) {
         assert_eq!(shown.code, Some(0), "{shown}");
         let report = shown.json().unwrap();
         assert!(report["preview"].is_object(), "{shown}");
-        let told = format!("{} {}", report["plan"], report["preview"]);
-        assert!(told.contains("api.yaml"), "{shown}");
-        assert_eq!(told.contains("vault"), reads_all, "{shown}");
+        let message = format!("{} {}", report["plan"], report["preview"]);
+        assert!(message.contains("api.yaml"), "{shown}");
+        assert_eq!(message.contains("vault"), reads_all, "{shown}");
     }
     for manifest in manifests {
         std::fs::remove_file(manifest).unwrap();
@@ -58,10 +58,10 @@ fn a_plan_shows_what_its_token_may_read(cli: &Cli, reader: &str, local: &str) {
 }
 
 #[test]
-fn each_command_wants_the_role_that_the_page_says_and_prometheus_scrapes_as_a_reader() {
+fn each_command_requires_its_documented_role_and_prometheus_scrapes_as_a_reader() {
     let folder = tempfile::tempdir().unwrap();
     let cli = Cli::new(PROGRAM, None, folder.path());
-    let data_dir = found(&cli, folder.path());
+    let data_dir = init_cluster(&cli, folder.path());
     let credentials = data_dir.join("admin.credentials");
     cli.ok(&["init", "desired"]).unwrap();
     let member = Member::run_with(&cli, &data_dir, &["--repo", "desired"]);

@@ -1,4 +1,4 @@
-//! A cluster is lost, and what it held and what it ran live on in a new one.
+//! A cluster is lost, and its state and tasks survive in a new one.
 
 use std::fs;
 use std::path::Path;
@@ -24,7 +24,7 @@ pub(crate) fn only(cli: &Cli, object: &str) -> Value {
     .unwrap()
 }
 
-/// The only agent, once it is as is said.
+/// The only agent, once it is in this state.
 fn agent(cli: &Cli, is_so: impl Fn(&Value) -> bool) -> Value {
     wait_for("the agent is so", DEADLINE, || {
         let seen = cli.json(&["agents"])?;
@@ -59,13 +59,13 @@ fn number(task: &Value) -> u64 {
     number.parse().unwrap()
 }
 
-/// The doctor says how far a member has come that was killed, and finds one bit of a copy wrong.
-fn the_doctor_tells_whole_from_damaged(cli: &Cli, data_dir: &str) {
+/// The doctor reports the progress of a killed member, and finds one flipped bit in a copy.
+fn assert_doctor_detects_damage(cli: &Cli, data_dir: &str) {
     let doctor = ["doctor", "--data-dir", data_dir];
-    let (said, report) = (cli.ok(&doctor).unwrap(), cli.json(&doctor).unwrap());
+    let (output, report) = (cli.ok(&doctor).unwrap(), cli.json(&doctor).unwrap());
     let term = report["log"]["lastTerm"].as_u64().unwrap();
     let last = format!("last entry: term {term}, index {}", report["log"]["last"]);
-    assert!(said.lines().any(|line| line == last), "{last}: {said}");
+    assert!(output.lines().any(|line| line == last), "{last}: {output}");
 
     let twin = tempfile::tempdir().unwrap();
     copy(&Path::new(data_dir).join("raft"), &twin.path().join("raft"));
@@ -99,7 +99,7 @@ fn what_a_lost_cluster_held_and_ran_lives_on_in_a_new_one() {
     let web = only(&old, "Service/web");
     let known = agent(&old, |agent| agent["state"] == "ready");
 
-    // By the API, of a cluster that runs and goes on.
+    // Through the API, of a cluster that keeps running.
     let saved = folder.path().join("saved");
     old.ok(&["snapshot", "save", saved.to_str().unwrap()])
         .unwrap();
@@ -107,7 +107,7 @@ fn what_a_lost_cluster_held_and_ran_lives_on_in_a_new_one() {
     repo.commit("late").unwrap();
     let late = only(&old, "Service/late");
 
-    // Offline, of the only survivor, and of nobody who runs: nothing is left of that attempt.
+    // Offline, of the only survivor, and not of a running member: nothing is left of that attempt.
     let survivor = folder.path().join("survivor");
     let data_dir = members.data_dir(0).unwrap().to_str().unwrap().to_owned();
     let save = ["snapshot", "save", survivor.to_str().unwrap()];
@@ -115,7 +115,7 @@ fn what_a_lost_cluster_held_and_ran_lives_on_in_a_new_one() {
     assert!(old.ok(&save).is_err());
     assert!(!folder.path().join("survivor.part").exists());
     members.kill(0).unwrap();
-    the_doctor_tells_whole_from_damaged(&old, &data_dir);
+    assert_doctor_detects_damage(&old, &data_dir);
     old.ok(&save).unwrap();
     let (before, after) = (inspect(&old, &saved), inspect(&old, &survivor));
     assert_eq!(before["cluster"], after["cluster"]);
@@ -124,7 +124,7 @@ fn what_a_lost_cluster_held_and_ran_lives_on_in_a_new_one() {
 
     members.restore(&saved).unwrap();
     let new = members.cli();
-    // It is another cluster: whom the old one knew is a stranger.
+    // It is another cluster, which does not trust the old one's credentials.
     let address = members.addresses();
     let known_before = old.run(&["--addr", &address, "status"]).unwrap();
     assert_eq!(known_before.code, Some(2), "{known_before}");
@@ -144,12 +144,12 @@ fn what_a_lost_cluster_held_and_ran_lives_on_in_a_new_one() {
     assert_eq!(refused.code, Some(5), "{refused}");
     assert!(refused.stderr.contains("--take-over"), "{refused}");
     members.take_over(machine).unwrap();
-    let told = |agent: &Value| {
+    let reported = |agent: &Value| {
         agent["strangers"]
             .as_array()
             .is_some_and(|all| !all.is_empty())
     };
-    let back = agent(&new, told);
+    let back = agent(&new, reported);
     assert_eq!(
         (&back["id"], &back["state"]),
         (&known["id"], &"ready".into())
@@ -161,7 +161,7 @@ fn what_a_lost_cluster_held_and_ran_lives_on_in_a_new_one() {
         "{back}"
     );
 
-    // What it knows goes on as it was, and so does what it does not know, until somebody ends it.
+    // Known tasks keep running, and so do unknown ones until a user stops them.
     let still = only(&new, "Service/web");
     assert_eq!((&still["id"], pid(&still)), (&web["id"], pid(&web)));
     assert!(is_alive(pid(&late)));
@@ -260,7 +260,7 @@ fn a_job_that_had_finished_does_not_run_beside_its_rerun_on_an_unknown_agent() {
         );
         repo.commit_file(&file("once"), manifest, trigger).unwrap();
     };
-    let says = |cli: &Cli, text: &str| {
+    let reports = |cli: &Cli, text: &str| {
         wait_for(text, DEADLINE, || {
             let seen = cli.run(&["status", "-n", "shop", "-o", "json", "once"])?;
             Ok(match seen.stdout.contains(text) {
@@ -274,7 +274,7 @@ fn a_job_that_had_finished_does_not_run_beside_its_rerun_on_an_unknown_agent() {
     let mut members = Members::following(repo.path(), 1).unwrap();
     let known = members.join_agent(&[]).unwrap();
     let old = members.cli();
-    says(&old, "Complete");
+    reports(&old, "Complete");
     let home = agent(&old, |agent| agent["state"] == "ready");
     old.ok(&["snapshot", "save", saved.to_str().unwrap()])
         .unwrap();
@@ -289,10 +289,10 @@ fn a_job_that_had_finished_does_not_run_beside_its_rerun_on_an_unknown_agent() {
     members.take_over(known).unwrap();
     agent(&new, |agent| agent["state"] == "ready");
     // The new cluster finds the second commit, and begins that run again.
-    says(&new, "kelson snapshot finish");
+    reports(&new, "kelson snapshot finish");
     members.kill_agent(unknown).unwrap();
     members.take_over(unknown).unwrap();
-    says(&new, &format!("kelson stop {}", text(&rerun, "/id")));
+    reports(&new, &format!("kelson stop {}", text(&rerun, "/id")));
     new.ok(&["snapshot", "finish"]).unwrap();
     assert_eq!(fs::read_to_string(&starts).unwrap().lines().count(), 2);
     new.ok(&["stop", text(&rerun, "/id")]).unwrap();
@@ -327,7 +327,7 @@ fn a_primary_that_was_replaced_after_the_backup_does_not_return() {
         repo.commit_file(&file(name), manifest, name).unwrap();
     }
     let starts = |name| fs::read_to_string(folder.path().join(name)).unwrap();
-    let says = |cli: &Cli, name: &str, text: &str| {
+    let reports = |cli: &Cli, name: &str, text: &str| {
         wait_for(text, DEADLINE, || {
             let seen = cli
                 .run(&["status", "-n", "shop", "-o", "json", name])?
@@ -356,18 +356,18 @@ fn a_primary_that_was_replaced_after_the_backup_does_not_return() {
     let mut members = Members::following(repo.path(), 1).unwrap();
     let machine = members.join_agent(&[]).unwrap();
     let old = members.cli();
-    says(&old, "same", "db-0 is the primary");
-    says(&old, "changed", "db-0 is the primary");
+    reports(&old, "same", "db-0 is the primary");
+    reports(&old, "changed", "db-0 is the primary");
     let saved = folder.path().join("saved");
     old.ok(&["snapshot", "save", saved.to_str().unwrap()])
         .unwrap();
     promote(&old, "db-1", false).unwrap();
-    says(&old, "changed", "db-1 is the primary");
+    reports(&old, "changed", "db-1 is the primary");
     let (unmanaged, before) = (old.running("Stateful/changed").unwrap(), starts("changed"));
 
     members.restore(&saved).unwrap();
     let new = members.cli();
-    says(&new, "same", "PrimaryUnverified");
+    reports(&new, "same", "PrimaryUnverified");
     members.kill_agent(machine).unwrap();
     members.take_over(machine).unwrap();
     agent(&new, |agent| !agent["strangers"].is_null());
@@ -376,12 +376,12 @@ fn a_primary_that_was_replaced_after_the_backup_does_not_return() {
     }
     agent(&new, |agent| agent["strangers"].is_null());
     new.ok(&["snapshot", "finish"]).unwrap();
-    says(&new, "same", "db-0 is the primary");
+    reports(&new, "same", "db-0 is the primary");
     assert_eq!(starts("same").lines().count(), 2);
-    says(&new, "changed", "PrimaryUnverified");
+    reports(&new, "changed", "PrimaryUnverified");
     assert!(promote(&new, "db-0", false).is_err());
     promote(&new, "db-1", true).unwrap();
-    says(&new, "changed", "db-1 is the primary");
+    reports(&new, "changed", "db-1 is the primary");
     let after = starts("changed").replace(&before, "");
     assert!(
         after.starts_with("db-1 primary") && !after.contains("db-0 primary"),

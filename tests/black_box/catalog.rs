@@ -131,8 +131,9 @@ fn the_spark_scheduler_is_certified_for_production() {
         let mut command = cli.command(&[&["framework"], words].concat());
         command.env("KELSON_COMPONENT", &file);
         let output = command.env("XDG_CACHE_HOME", home.path()).output().unwrap();
-        let said = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
-        assert!(output.status.success(), "{said}");
+        let printed =
+            String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
+        assert!(output.status.success(), "{printed}");
     }
 }
 
@@ -207,11 +208,12 @@ fn spark_is_not_installed_without_a_root_agent() {
             .command(&["package", "install", "spark", "--dry-run"])
             .current_dir(repo.path())
             .output()?;
-        let said = String::from_utf8_lossy(&output.stderr).into_owned();
-        let is_refused = output.status.code() == Some(5) && said.contains("run an agent as root");
+        let printed = String::from_utf8_lossy(&output.stderr).into_owned();
+        let is_refused =
+            output.status.code() == Some(5) && printed.contains("run an agent as root");
         Ok(match is_refused {
             true => Look::Found(()),
-            false => Look::NotYet(said),
+            false => Look::NotYet(printed),
         })
     })
     .unwrap();

@@ -6,8 +6,8 @@ use kelson_testkit::manifest::Service;
 use kelson_testkit::{Dev, TestRepo, http};
 use serde_json::Value;
 
-/// Longer than anything takes that works: on a busy machine, a build for tests may take a minute
-/// to compile components.
+/// Longer than any successful step: on a busy host, a test build may take a minute to compile
+/// components.
 pub(crate) const DEADLINE: Duration = Duration::from_secs(180);
 
 /// A repository and `kelson dev` on it.

@@ -165,7 +165,7 @@ fn entries_survive_a_new_leader_a_dropped_key_and_a_restore() -> Result<()> {
     let phrase = kelson_trust::Secret::random::<32>()?;
     fs::write(cli.folder().join("phrase"), phrase.expose())?;
     ok(&cli, "snapshot save full --passphrase-file phrase")?;
-    let visible = ok(&cli, "config list -o json")? + &ok(&cli, "audit")? + &members.said(0);
+    let visible = ok(&cli, "config list -o json")? + &ok(&cli, "audit")? + &members.log_output(0);
     assert!(!visible.contains(CANARY) && visible.contains("setConfig"));
     let found = kelson_testkit::command("grep")
         .args(["-rl", CANARY])
@@ -198,7 +198,7 @@ fn entries_survive_a_new_leader_a_dropped_key_and_a_restore() -> Result<()> {
 }
 
 #[test]
-fn a_mirror_and_its_credentials_apply_at_once_to_the_listed_namespaces() -> Result<()> {
+fn a_mirror_and_its_credentials_apply_immediately_to_the_listed_namespaces() -> Result<()> {
     if !containers::enter() {
         return Ok(());
     }

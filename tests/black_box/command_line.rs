@@ -1,4 +1,4 @@
-//! Exit codes and output of the verbs.
+//! Exit codes and output of the commands.
 
 use std::fs::{File, read_to_string};
 
@@ -9,9 +9,9 @@ use serde_json::Value;
 
 use crate::cluster::{Cluster, DEADLINE};
 
-/// The command line in a repository, with nobody listening.
+/// The CLI in a repository, without a cluster.
 fn alone(repo: &TestRepo) -> Cli {
-    // Port 9 of this machine: a privileged port that nobody serves.
+    // Port 9 of this host: a privileged port without a listener.
     Cli::new(
         programs::kelson().unwrap(),
         Some("http://127.0.0.1:9".into()),
@@ -20,7 +20,7 @@ fn alone(repo: &TestRepo) -> Cli {
 }
 
 #[test]
-fn an_unknown_verb_is_a_matter_of_usage() {
+fn an_unknown_command_is_a_usage_error() {
     let repo = TestRepo::init().unwrap();
     assert_eq!(alone(&repo).run(&["frobnicate"]).unwrap().code, Some(2));
 }
@@ -46,7 +46,7 @@ fn the_version_names_the_commit_of_the_build() {
 }
 
 #[test]
-fn nobody_listening_is_exit_code_three() {
+fn a_refused_connection_is_exit_code_three() {
     let repo = TestRepo::init().unwrap();
     let outcome = alone(&repo).run(&["status"]).unwrap();
     assert_eq!(outcome.code, Some(3), "{outcome}");
@@ -54,7 +54,7 @@ fn nobody_listening_is_exit_code_three() {
 }
 
 #[test]
-fn an_agent_that_nobody_answers_says_where_it_asks_and_how_to_name_another_kernel() {
+fn an_agent_without_a_response_prints_its_address_and_how_to_name_another_kernel() {
     let (repo, folder) = (TestRepo::init().unwrap(), tempfile::tempdir().unwrap());
     let (data, log) = (folder.path().join("agent"), folder.path().join("log"));
     let mut agent = alone(&repo)
@@ -62,21 +62,21 @@ fn an_agent_that_nobody_answers_says_where_it_asks_and_how_to_name_another_kerne
         .stderr(File::create(&log).unwrap())
         .spawn()
         .unwrap();
-    let told = wait_for("it says so", DEADLINE, || {
-        let said = read_to_string(&log).unwrap_or_default();
-        let is_told = |line: &str| line.contains("--kernel") && line.contains("127.0.0.1:9");
-        Ok(match said.lines().any(is_told) {
+    let output = wait_for("it says so", DEADLINE, || {
+        let printed = read_to_string(&log).unwrap_or_default();
+        let is_reported = |line: &str| line.contains("--kernel") && line.contains("127.0.0.1:9");
+        Ok(match printed.lines().any(is_reported) {
             true => Look::Found(()),
-            false => Look::NotYet(said),
+            false => Look::NotYet(printed),
         })
     });
     agent.kill().unwrap();
     agent.wait().unwrap();
-    told.unwrap();
+    output.unwrap();
 }
 
 #[test]
-fn validate_needs_no_cluster_and_names_every_fault_with_its_position() {
+fn validate_needs_no_cluster_and_names_every_error_with_its_position() {
     let repo = TestRepo::init().unwrap();
     repo.write("kelson/web.yaml", service("web").yaml())
         .unwrap();
@@ -131,11 +131,11 @@ fn validate_needs_no_cluster_and_names_every_fault_with_its_position() {
 }
 
 #[test]
-fn validate_fixes_what_is_certain_and_shows_faults_to_machines() {
+fn validate_applies_certain_fixes_and_prints_machine_readable_errors() {
     let repo = TestRepo::init().unwrap();
     let good = service("web").yaml();
-    let slip = good.replace("instances:", "instnaces:");
-    repo.write("kelson/web.yaml", &slip).unwrap();
+    let typo = good.replace("instances:", "instnaces:");
+    repo.write("kelson/web.yaml", &typo).unwrap();
     repo.write("kelson/other.yaml", "a: [\n").unwrap();
 
     let github = alone(&repo).run(&["validate", "-o", "github"]).unwrap();
@@ -166,18 +166,21 @@ fn a_named_path_outside_the_manifest_directory_gets_a_warning() {
     repo.write("kelson/shop/web.yaml", &manifest).unwrap();
     let misspelled = manifest.replace("instances", "instnaces");
     repo.write("production/web.yaml", misspelled).unwrap();
-    let said = |words: &[&str]| alone(&repo).run(words).unwrap().stderr;
+    let output = |words: &[&str]| alone(&repo).run(words).unwrap().stderr;
     let warning = "reading kelson/, not production/; select that with --path production";
     for command in ["validate", "render"] {
         for path in ["production", "production/web.yaml"] {
-            assert!(said(&[command, path]).contains(warning), "{command} {path}");
+            assert!(
+                output(&[command, path]).contains(warning),
+                "{command} {path}"
+            );
         }
         for path in [".", "kelson", "kelson/shop/web.yaml"] {
-            assert_eq!(said(&[command, path]), "", "{command} {path}");
+            assert_eq!(output(&[command, path]), "", "{command} {path}");
         }
     }
     assert_eq!(
-        said(&["validate", "production", "--path", "production"]),
+        output(&["validate", "production", "--path", "production"]),
         "--fix also needs --path production\n"
     );
 }
@@ -220,17 +223,17 @@ fn the_quickstart_is_valid() {
 
 #[test]
 fn an_object_that_is_not_there_is_exit_code_five() {
-    // The source is held: it has no commit yet.
+    // The source is blocked: it has no commit yet.
     let cluster = Cluster::empty();
-    for verb in ["get", "why", "drift", "describe", "logs"] {
+    for subcommand in ["get", "why", "drift", "describe", "logs"] {
         let outcome = cluster
             .dev
-            .run(&[verb, "Service/nobody", "-n", "shop"])
+            .run(&[subcommand, "Service/nobody", "-n", "shop"])
             .unwrap();
-        assert_eq!(outcome.code, Some(5), "{verb}: {outcome}");
+        assert_eq!(outcome.code, Some(5), "{subcommand}: {outcome}");
         assert!(
             outcome.stderr.contains(Code::NoSuchObject.id()),
-            "{verb}: {outcome}"
+            "{subcommand}: {outcome}"
         );
     }
 }

@@ -126,7 +126,7 @@ impl Reader {
         Ok(())
     }
 
-    /// Reads both backups with plain restic and the files that the page says to keep.
+    /// Reads both backups with plain restic and the files that the page lists for safekeeping.
     fn expect_backups(&self) -> Result<()> {
         let script = "cd ~/keys; store=s3:https://s3.example/acme-backups/prod
             export AWS_ACCESS_KEY_ID=$(cat s3-access-key) AWS_SECRET_ACCESS_KEY=$(cat s3-secret-key)

@@ -44,7 +44,7 @@ fn events(cluster: &Cluster, since: u64) -> Vec<Value> {
 }
 
 /// Kills the newest process of this kind as soon as the step has happened.
-fn kill_at(cluster: &Cluster, verb: &str, since: u64, step: &str) {
+fn kill_at(cluster: &Cluster, subcommand: &str, since: u64, step: &str) {
     cluster
         .dev
         .wait_for(step, DEADLINE, |_| {
@@ -61,7 +61,7 @@ fn kill_at(cluster: &Cluster, verb: &str, since: u64, step: &str) {
         .dev
         .processes()
         .into_iter()
-        .filter(|process| process.is_kelson(verb))
+        .filter(|process| process.is_kelson(subcommand))
         .max_by_key(|process| process.pid);
     // A shim may have ended by itself meanwhile: then there is nothing to kill at this step.
     if let Some(victim) = victim {
@@ -69,7 +69,7 @@ fn kill_at(cluster: &Cluster, verb: &str, since: u64, step: &str) {
     }
 }
 
-/// Waits until the commit is settled, also while nobody answers.
+/// Waits until the commit is settled, also while no member answers.
 fn settle(cluster: &Cluster, commit: &str) {
     cluster
         .dev
@@ -90,7 +90,7 @@ fn answer(task: &Value) -> Option<String> {
     (response.status == 200).then(|| response.body.trim().to_owned())
 }
 
-fn survives_kills_of(verb: &str) {
+fn survives_kills_of(subcommand: &str) {
     let cluster = Cluster::empty();
     let folder = tempfile::tempdir().unwrap();
     let starts = folder.path().join("starts");
@@ -108,10 +108,10 @@ fn survives_kills_of(verb: &str) {
             .write(&file("web"), manifest(&starts, version))
             .unwrap();
         let commit = cluster.repo.commit(&format!("version {version}")).unwrap();
-        kill_at(&cluster, verb, since, step);
+        kill_at(&cluster, subcommand, since, step);
         settle(&cluster, &commit);
         let wanted = format!("web {version}");
-        // What was killed may still stand as running for a moment: it does not answer any more.
+        // A killed task may still be listed as running for a moment, but no longer answers.
         cluster
             .dev
             .wait_for("both tasks answer with the new version", DEADLINE, |cli| {
@@ -122,7 +122,9 @@ fn survives_kills_of(verb: &str) {
                 Ok(if answers.len() == 2 && answers.iter().all(is_wanted) {
                     Look::Found(())
                 } else {
-                    Look::NotYet(format!("{verb} killed at {step}: {answers:?} of {tasks:?}"))
+                    Look::NotYet(format!(
+                        "{subcommand} killed at {step}: {answers:?} of {tasks:?}"
+                    ))
                 })
             })
             .unwrap();
@@ -138,7 +140,11 @@ fn survives_kills_of(verb: &str) {
     let restarts = events
         .iter()
         .filter(|it| text(it, "/reason") == "TaskRestarted");
-    let allowed = if verb == "shim" { restarts.count() } else { 0 };
+    let allowed = if subcommand == "shim" {
+        restarts.count()
+    } else {
+        0
+    };
     let repeated: usize = twice.iter().map(|(_, starts)| **starts - 1).sum();
     assert!(repeated <= allowed, "started twice under one id: {twice:?}");
 }
@@ -177,7 +183,7 @@ fn stage_without(cluster: &Cluster, revision: &str, name: &str) {
 }
 
 #[test]
-fn the_kernel_killed_between_staging_and_accepting_prunes_what_is_to_go_and_no_more() {
+fn the_kernel_killed_between_staging_and_accepting_prunes_exactly_the_removed_objects() {
     let (mut cluster, _) = Cluster::with(&[("keep", service("keep")), ("gone", service("gone"))]);
     let (kept, going) = (cluster.pids("Service/keep"), cluster.pids("Service/gone"));
     // The loop is too quick to be caught there: it is kept back, and its first step done for it.

@@ -1,4 +1,4 @@
-//! `kind: Cluster`: commits take a running cluster to a program that is a version newer, and back.
+//! `kind: Cluster`: commits upgrade a running cluster to the next version, and roll it back.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -12,7 +12,7 @@ use serde_json::json;
 use crate::cluster::{DEADLINE, file, pid, text};
 use crate::upgrade::{SLEEPER, note, running};
 
-/// Says what it is. When it is to be a member it dies, once it has seen that it is watched.
+/// Prints its version. As a member, it exits once it has seen that it is watched.
 const DYING: &str = r#"#!/bin/sh
 while [ "$1" != cluster ]; do
   read -r children < /proc/$$/task/$$/children
@@ -194,7 +194,8 @@ enum Newer {
     ClusterVersion,
 }
 
-/// Takes so many members and an agent to the newer build; with `goes_back`, back and there again.
+/// Upgrades this many members and an agent to the newer build; with `goes_back`, rolls back and
+/// upgrades again.
 fn upgrade(count: usize, goes_back: bool, newer: Newer) {
     let desk = tempfile::tempdir().unwrap();
     let on_desk = |name: &str| desk.path().join(name);
@@ -255,11 +256,11 @@ fn upgrade(count: usize, goes_back: bool, newer: Newer) {
         succeeds(commit(before, "0s"));
     }
 
-    // What does not start here takes nobody's place.
+    // A binary that does not start here replaces none.
     let foreign = upload("foreign", "7.0.0", "ours").stdout;
     fails(commit(&foreign, "1h"), "does not start on this machine");
 
-    // What dies has cost one member, until that is started again.
+    // A binary that crashes costs one member, until that is restarted.
     let revision = commit(&upload("dying", "7.0.0", "ours").stdout, "1h");
     let is_dead = |member: &usize| !is_alive(members.pid(*member).unwrap());
     until("a member has died", || (0..count).any(|it| is_dead(&it)));
@@ -290,7 +291,7 @@ fn upgrade(count: usize, goes_back: bool, newer: Newer) {
         assert_eq!(too_early.as_deref(), Some(Code::ClusterVersionTooLow.id()));
     }
 
-    // The way back is open.
+    // A rollback is possible.
     if let Some(before) = &before {
         succeeds(commit(before, "1h"));
         all_run(&members, before);
@@ -309,8 +310,8 @@ fn upgrade(count: usize, goes_back: bool, newer: Newer) {
     members.run(0).unwrap();
     all_run(&members, &after);
 
-    // An agent has died before it heard that its turn was over, and has lost its program. That is
-    // drift; but to give it the program again and again, unasked, might never end.
+    // An agent has died before it learned that its turn was over, and has lost its binary. That is
+    // drift; but reinstalling it automatically might loop forever.
     members.kill_agent(machine).unwrap();
     let programs = members.agent_dir(machine).unwrap().join("programs");
     std::fs::remove_dir_all(&programs).unwrap();

@@ -1,11 +1,11 @@
-//! The documents do what they say: every command of a `console` block is run, in its order, by a
-//! shell; and the help of every command has examples.
+//! Runs every command of the manual's `console` blocks in a shell, in order, and checks that the
+//! help of every command has examples.
 //!
-//! In a block, a line that begins with `$ ` is a command, and the lines below it, where there are
-//! any, are what somebody sees: all of it, but for what differs from run to run, and for what a
-//! line `…` stands for. A command must exit with 0, or with N where it ends in `# exits N`.
-//! `$ kelson dev` starts a cluster on the folder, as a person would in a second terminal, and `^C`
-//! ends it; what is shown of it is said sooner or later.
+//! In a block, a line that begins with `$ ` is a command, and any lines below it are its complete
+//! output, except for what differs between runs and for what a line `…` replaces. A command must
+//! exit with 0, or with N if it ends in `# exits N`. `$ kelson dev` starts a cluster on the folder,
+//! as a user would in a second terminal, and `^C` stops it; the output shown for it must appear
+//! eventually.
 
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
@@ -20,12 +20,12 @@ fn read(document: &str) -> String {
     std::fs::read_to_string(programs::workspace().unwrap().join(document)).unwrap()
 }
 
-/// Verbs that only look.
+/// Read-only commands.
 const QUESTIONS: [&str; 6] = ["status", "tasks", "logs", "drift", "why", "events"];
-/// For how long a look is repeated until it shows what the document shows.
+/// How long a read-only command is retried until its output matches the document.
 const SETTLED: Duration = Duration::from_secs(20);
 
-/// What somebody types, and what they see then.
+/// A command, and its expected output.
 #[derive(Debug, Default)]
 struct Step {
     typed: String,
@@ -73,8 +73,8 @@ fn steps(document: &str) -> Vec<Step> {
 const PID_COLUMN: usize = 6;
 const AGENT_NAME_COLUMN: usize = 10;
 
-/// A line with what differs from one run to the next made alike: ids of tasks and commits, times,
-/// numbers of ports and processes, paths, and how far columns stand apart.
+/// Normalizes what differs between runs: IDs of tasks and commits, times, ports, process IDs, paths
+/// and column widths.
 fn alike(line: &str) -> String {
     // The agent is named after its host.
     let unnamed = line.split_once("agt_1 (").and_then(|(before, rest)| {
@@ -138,7 +138,7 @@ fn part_alike(part: &str) -> &str {
     }
 }
 
-/// Whether what was shown is what is seen now; a shown line `…` stands for any lines.
+/// Whether the expected output matches the actual one; an expected line `…` matches any lines.
 fn is_seen(shown: &[String], seen: &[String]) -> bool {
     match shown.split_first() {
         None => seen.is_empty(),
@@ -151,14 +151,14 @@ fn is_seen(shown: &[String], seen: &[String]) -> bool {
     }
 }
 
-/// A person with two terminals.
+/// A user with two terminals.
 struct Reader {
     folder: PathBuf,
     dev: Option<Dev>,
-    /// Of the cluster that was raised last, also after its end.
+    /// Of the cluster that was started last, also after it has stopped.
     address: Option<String>,
-    /// Whether the machine has what the documents' first service is made of; without it, `init`
-    /// makes another one, and only the commands can be followed.
+    /// Whether the host has the programs of the manual's first service. Without them, `init`
+    /// creates another one, and only the commands can be checked.
     is_as_shown: bool,
     /// What the document shows of its `kelson dev`.
     told: Vec<String>,
@@ -202,16 +202,16 @@ impl Reader {
             self.told.clone_from(&step.shown);
         } else if command == "^C" {
             let mut dev = self.dev.take().unwrap();
-            self.check_told(&dev);
+            self.check_dev_output(&dev);
             assert_eq!(dev.stop(Signal::INT, DEADLINE).unwrap().code(), Some(0));
         } else {
             let shown: Vec<String> = step.shown.iter().map(|line| alike(line)).collect();
             let look = || {
                 let seen = self.run(command, exits);
-                // How often a wait says what it waits for depends on the machine.
-                let said = seen.trim_end().lines();
-                let said = said.filter(|line| !line.starts_with("waiting: "));
-                let lines: Vec<String> = said.map(alike).collect();
+                // How often a wait prints its progress depends on the host.
+                let reported = seen.trim_end().lines();
+                let reported = reported.filter(|line| !line.starts_with("waiting: "));
+                let lines: Vec<String> = reported.map(alike).collect();
                 let is_any = shown.is_empty() || !self.is_as_shown;
                 Ok(if is_any || is_seen(&shown, &lines) {
                     Look::Found(())
@@ -219,10 +219,10 @@ impl Reader {
                     Look::NotYet(format!("\n$ {line}\n{seen}"))
                 })
             };
-            // What is asked may be told a moment later; what is done is done once.
+            // A read may need a retry; a change runs only once.
             let asks = QUESTIONS
                 .iter()
-                .any(|verb| command.split(' ').nth(1) == Some(*verb));
+                .any(|subcommand| command.split(' ').nth(1) == Some(*subcommand));
             let deadline = if asks { SETTLED } else { Duration::ZERO };
             if let Err(error) = wait_for("it is as shown", deadline, look) {
                 self.differences.push(format!("{error:#}"));
@@ -230,20 +230,20 @@ impl Reader {
         }
     }
 
-    /// What the documents show of `kelson dev` it says, in whatever order things happen.
-    fn check_told(&mut self, dev: &Dev) {
-        let said = dev.said();
-        let lines: Vec<String> = said.lines().map(alike).collect();
+    /// `kelson dev` prints what the documents show, in any order.
+    fn check_dev_output(&mut self, dev: &Dev) {
+        let output = dev.log_output();
+        let lines: Vec<String> = output.lines().map(alike).collect();
         let missing = |line: &&String| *line != "…" && !lines.contains(&alike(line));
         let missing: Vec<String> = self.told.iter().filter(missing).cloned().collect();
         if self.is_as_shown && !missing.is_empty() {
             let missing = missing.join("\n");
             self.differences
-                .push(format!("$ kelson dev\n{said}\nwithout:\n{missing}\n"));
+                .push(format!("$ kelson dev\n{output}\nwithout:\n{missing}\n"));
         }
     }
 
-    /// What a command prints and says, as a terminal shows it.
+    /// The stdout and stderr of a command, as a terminal shows them.
     fn run(&self, command: &str, exits: i32) -> String {
         let kelson = programs::kelson().unwrap();
         let mut path = vec![kelson.parent().unwrap().to_owned()];
@@ -268,11 +268,11 @@ impl Reader {
             .output()
             .unwrap();
         let seen = String::from_utf8_lossy(&output.stdout).into_owned();
-        let said = self.dev.as_ref().map(Dev::tail).unwrap_or_default();
+        let printed = self.dev.as_ref().map(Dev::tail).unwrap_or_default();
         assert_eq!(
             output.status.code(),
             Some(exits),
-            "$ {command}\n{seen}\n{said}"
+            "$ {command}\n{seen}\n{printed}"
         );
         seen
     }
@@ -318,7 +318,7 @@ fn follow_with(document: &str, tools: Option<PathBuf>) {
         reader.follow(step);
     }
     if let Some(dev) = reader.dev.take() {
-        reader.check_told(&dev);
+        reader.check_dev_output(&dev);
     }
     assert!(
         reader.differences.is_empty(),
@@ -417,17 +417,20 @@ fn help(args: &[&str]) -> String {
 #[test]
 fn the_help_of_every_command_has_examples_and_the_global_options() {
     let all = help(&[]);
-    let verbs: Vec<&str> = all
+    let subcommands: Vec<&str> = all
         .lines()
         .take_while(|line| !line.starts_with("Global options:"))
         .filter(|line| line.starts_with("  ") && !line.starts_with("   "))
         .filter_map(|line| line.split_whitespace().next())
         .collect();
-    assert!(verbs.contains(&"dev") && verbs.contains(&"wait"), "{all}");
-    for verb in verbs {
-        let text = help(&[verb]);
+    assert!(
+        subcommands.contains(&"dev") && subcommands.contains(&"wait"),
+        "{all}"
+    );
+    for subcommand in subcommands {
+        let text = help(&[subcommand]);
         assert!(
-            text.contains(&format!("\nExamples:\n  kelson {verb}")),
+            text.contains(&format!("\nExamples:\n  kelson {subcommand}")),
             "{text}"
         );
         assert!(text.contains("\nGlobal options:\n"), "{text}");

@@ -1,4 +1,4 @@
-//! What somebody changes by hand.
+//! Drift from manual changes.
 
 use std::io::{BufRead as _, BufReader};
 use std::process::Stdio;
@@ -25,7 +25,7 @@ fn item(cluster: &Cluster, what: &str, is_it: impl Fn(&Value) -> bool) -> Value 
 }
 
 #[test]
-fn a_field_set_by_hand_is_healed_and_reported_with_both_values_and_its_line() {
+fn a_manually_set_field_is_healed_and_reported_with_both_values_and_its_line() {
     let (cluster, commit) = Cluster::with(&[("web", service("web").instances(2))]);
     cluster
         .dev
@@ -87,7 +87,7 @@ fn set_reports_no_drift_to_the_owner_of_an_ignored_field() {
 }
 
 #[test]
-fn of_two_fields_set_at_once_both_are_healed_and_reported() {
+fn two_fields_set_together_are_both_healed_and_reported() {
     let (cluster, commit) = Cluster::with(&[("web", service("web").instances(2))]);
     let fields = ["spec.stop.grace=7s", "spec.instances=3"];
     let set = ["set", "Service/web", "-n", "shop", fields[0], fields[1]];
@@ -106,7 +106,7 @@ fn of_two_fields_set_at_once_both_are_healed_and_reported() {
 }
 
 #[test]
-fn a_field_set_by_hand_under_report_is_reported_and_left() {
+fn a_manually_set_field_under_report_is_reported_and_left() {
     let (cluster, _) = Cluster::with(&[("web", service("web").lifecycle("drift: report"))]);
     let mut watch = cluster.dev.command(&["drift", "watch", "-A", "-o", "json"]);
     let mut watch = watch.stdout(Stdio::piped()).spawn().unwrap();
@@ -196,7 +196,7 @@ fn a_killed_task_is_replaced_and_is_a_placement_item_of_an_unknown_actor() {
 }
 
 #[test]
-fn a_task_stopped_by_hand_is_replaced_and_reported_with_who_did_it() {
+fn a_manually_stopped_task_is_replaced_and_reported_with_its_actor() {
     let (cluster, commit) = Cluster::with(&[("web", service("web"))]);
     let victim = cluster
         .dev

@@ -9,8 +9,8 @@ use kelson_testkit::programs::Package;
 use kelson_testkit::{Dev, Look, PortRange, http, wait_for};
 use serde_json::{Value, json};
 
+use crate::bootstrap::Running;
 use crate::cluster::{Cluster, DEADLINE};
-use crate::founded::Running;
 use crate::images::{fails, manifest};
 
 const PAGE: &str = include_str!("../../docs/networking/endpoints.md");

@@ -66,7 +66,7 @@ fn a_task_has_the_documented_environment_and_nothing_of_its_agent() {
 }
 
 #[test]
-fn a_file_of_the_commit_stands_in_the_task_and_its_change_is_a_new_version() {
+fn a_file_of_the_commit_appears_in_the_task_and_its_change_is_a_new_version() {
     let manifest = service("web").yaml().replace("args: [--text, \"web 1\"", "files: [{path: site/index.html, source: pages/index.html}], args: [--file, site/index.html");
     let cluster = Cluster::empty();
     cluster.repo.write("pages/index.html", "first").unwrap();

@@ -1,4 +1,4 @@
-//! Machines that come and go: a kernel and agents as processes of their own, under a visitor.
+//! Nodes that join and leave: a kernel and agents as separate processes, under client load.
 
 use std::collections::BTreeMap;
 use std::io::{BufRead as _, BufReader};
@@ -58,8 +58,8 @@ impl Machines {
         let mut line = String::new();
         let mut stdout = BufReader::new(kernel.stdout.take().unwrap());
         stdout.read_line(&mut line).unwrap();
-        let said: Value = serde_json::from_str(&line).unwrap();
-        let address = text(&said, "/address").to_owned();
+        let reported: Value = serde_json::from_str(&line).unwrap();
+        let address = text(&reported, "/address").to_owned();
         let mut machines = Machines {
             cli: Cli::new(PROGRAM, Some(address), repo.path()),
             repo,
@@ -83,7 +83,7 @@ impl Machines {
     }
 
     fn start(&mut self, agent: &'static str) {
-        // All are on one machine, and must not take each other's ports.
+        // All are on one host, and must not take each other's ports.
         let ports = self.ports.entry(agent);
         let ports = ports
             .or_insert_with(|| PortRange::take().unwrap())
@@ -124,7 +124,7 @@ impl Machines {
         }
     }
 
-    /// Waits until the running tasks of the Service are as they are wanted; gives them.
+    /// Waits until the running tasks of the Service satisfy a condition, and returns them.
     fn wait_for_tasks(&self, what: &str, is_so: impl Fn(&[Value]) -> bool) -> Vec<Value> {
         wait_for(what, LONG, || {
             let tasks = self.cli.running("Service/web")?;
@@ -153,7 +153,7 @@ fn are_on(tasks: &[Value], agent: &str, count: usize) -> bool {
 }
 
 #[test]
-fn a_machine_is_drained_without_a_request_that_fails_and_takes_tasks_again() {
+fn a_node_is_drained_without_a_failed_request_and_takes_tasks_again() {
     let machines = Machines::with(&["one", "two"], &service("web").instances(3));
     let (one, two) = (machines.id("one"), machines.id("two"));
     let visitor = machines.visitor();
@@ -179,7 +179,7 @@ fn a_machine_is_drained_without_a_request_that_fails_and_takes_tasks_again() {
 }
 
 #[test]
-fn a_task_moves_to_a_machine_that_has_joined_when_somebody_asks_and_no_request_fails() {
+fn a_rebalance_moves_a_task_to_a_new_node_and_no_request_fails() {
     let even = "placement: {constraints: [{attribute: machine, groupBy: 1}]}";
     let web = service("web").instances(3).spec_line(even);
     let mut machines = Machines::with(&["one"], &web);
@@ -236,7 +236,7 @@ fn pids(tasks: &[Value]) -> Vec<u32> {
 }
 
 #[test]
-fn what_an_agent_that_is_away_runs_is_replaced_in_time_and_ends_when_it_is_back() {
+fn the_tasks_of_an_unreachable_agent_are_replaced_in_time_and_stop_when_it_returns() {
     let web = service("web").spec_line("unreachable: {replaceAfter: 10s}");
     let mut machines = Machines::with(&["one", "two"], &web);
     let old = machines.cli.running("Service/web").unwrap();
@@ -266,7 +266,7 @@ fn what_an_agent_that_is_away_runs_is_replaced_in_time_and_ends_when_it_is_back(
 }
 
 #[test]
-fn what_is_fenced_has_ended_on_a_machine_that_is_away_before_it_runs_elsewhere() {
+fn a_fenced_task_has_stopped_on_an_unreachable_node_before_it_runs_elsewhere() {
     let web = service("web").spec_line("unreachable: {replaceAfter: 10s, tasks: fence}");
     let machines = Machines::with(&["one", "two"], &web);
     let old = machines.cli.running("Service/web").unwrap();

@@ -46,13 +46,13 @@ fn until(cluster: &Cluster, object: &str, pointer: &str, is_it: impl Fn(&Value) 
     text(status::object(&now, object).unwrap(), "/message").to_owned()
 }
 
-/// Waits until a command prints a word, whatever its exit.
+/// Waits until a command prints a string, whatever its exit code.
 fn prints(cluster: &Cluster, command: &[&str], word: &str) -> String {
     let found = cluster.dev.wait_for(word, DEADLINE, |cli| {
-        let said = cli.run(command)?.to_string();
-        Ok(match said.contains(word) {
-            true => Look::Found(said),
-            false => Look::NotYet(said),
+        let output = cli.run(command)?.to_string();
+        Ok(match output.contains(word) {
+            true => Look::Found(output),
+            false => Look::NotYet(output),
         })
     });
     found.unwrap()
@@ -109,7 +109,7 @@ fn an_upgrade_is_predicted_held_and_taken_back_and_the_tasks_run_on() {
     cluster.repo.commit("once more").unwrap();
     let why = until(&cluster, FRAMEWORK, "/reason", |it| it == "Unconfirmed");
     assert!(why.contains("it fails: trapped"), "{why}");
-    // What the first hold has said to write releases it.
+    // The change that the first hold suggested releases it.
     let confirmed = held.split('`').nth(1).unwrap();
     write(
         &cluster,
@@ -152,10 +152,10 @@ fn a_trap_is_recorded_and_replayed_and_its_workload_is_skipped() {
     add(&cluster, "poison");
     prints(&cluster, &["frameworks"], "trapped");
     let saving = [&replay[..], &["--save", "turns", "-o", "wide"]].concat();
-    let told = cluster.dev.ok(&saving).unwrap();
+    let output = cluster.dev.ok(&saving).unwrap();
     assert!(
-        told.contains("launch slot 19") && told.contains("aborted: trapped"),
-        "{told}"
+        output.contains("launch slot 19") && output.contains("aborted: trapped"),
+        "{output}"
     );
     let stepped = cluster
         .dev

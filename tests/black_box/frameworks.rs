@@ -197,16 +197,19 @@ fn a_file_that_is_no_component_is_refused_and_explained() {
             ),
         )
         .unwrap();
-    // The fault is told, and the rest of its file is planned as it is applied.
-    for verb in ["validate", "plan"] {
-        let outcome = cluster.dev.run(&[verb]).unwrap();
+    // The error is reported, and the rest of its file is planned as it is applied.
+    for subcommand in ["validate", "plan"] {
+        let outcome = cluster.dev.run(&[subcommand]).unwrap();
         assert_eq!(outcome.code, Some(1), "{outcome}");
-        let told = outcome.to_string();
-        assert!(told.contains("the component cannot be used"), "{told}");
+        let reported = outcome.to_string();
+        assert!(
+            reported.contains("the component cannot be used"),
+            "{reported}"
+        );
         let is_planned = ["+ Framework data/junk", "/api"];
         assert!(
-            verb == "validate" || is_planned.iter().all(|it| told.contains(it)),
-            "{told}"
+            subcommand == "validate" || is_planned.iter().all(|it| reported.contains(it)),
+            "{reported}"
         );
     }
     cluster.repo.commit("junk").unwrap();
@@ -324,7 +327,7 @@ fn a_framework_cannot_take_what_is_another_ones() {
         text(crows, "/message").contains("framework data/birds"),
         "{crows}"
     );
-    // Another's namespace is a fault of the manifest, with its place.
+    // Another framework's namespace is a manifest error, with its position.
     write(
         "kelson/crows.yaml",
         framework("crows", "shop").replace("namespaces: [shop]", "namespaces: [shop, data]"),
@@ -332,16 +335,17 @@ fn a_framework_cannot_take_what_is_another_ones() {
     let outcome = cluster.dev.run(&["validate", "-o", "json"]).unwrap();
     assert_eq!(outcome.code, Some(1), "{outcome}");
     let errors = outcome.json().unwrap();
-    let told: Vec<&str> = errors["errors"]
+    let message: Vec<&str> = errors["errors"]
         .as_array()
         .unwrap()
         .iter()
         .map(|error| text(error, "/message"))
         .collect();
     assert!(
-        told.iter()
-            .any(|told| told.contains("descendants, not data")),
-        "{told:?}"
+        message
+            .iter()
+            .any(|message| message.contains("descendants, not data")),
+        "{message:?}"
     );
     // The one that has the kind goes, and the other one gets it.
     write("kelson/crows.yaml", framework("crows", "shop"));
@@ -384,7 +388,7 @@ fn a_component_is_compiled_within_limits() {
     assert!(folder.path().join("c").exists());
 }
 
-/// While a seat fails in every turn, nothing else has its void turns counted again.
+/// While a seat fails in every turn, nothing else resets its count of aborted turns.
 fn reset_ends_the_pause(cluster: &Cluster) {
     let fell = cluster.dev.wait_for("fewer failures", DEADLINE, |cli| {
         let failures = || {
@@ -394,7 +398,7 @@ fn reset_ends_the_pause(cluster: &Cluster) {
                 own["seats"][0]["failures"].as_u64().unwrap()
             })
         };
-        // The turn that follows a reset is void too.
+        // The turn that follows a reset aborts too.
         let before = failures()?;
         if before > 1 {
             let reset = ["frameworks", "reset", "trap", "-n", "data"];

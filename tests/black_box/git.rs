@@ -21,8 +21,8 @@ fn the_audit_names_the_author_of_a_commit_for_what_git_does() {
     let audit = cluster.dev.cli().json(&["audit"]).unwrap();
     let mut rows = audit.get("items").unwrap().as_array().unwrap().iter();
     let row = rows.find(|row| text(row, "/about").ends_with(&commit));
-    let told = row.map(|row| ["/what", "/actor", "/via"].map(|field| text(row, field)));
-    assert_eq!(told, Some(["accept", "Ada", "git"]), "{audit}");
+    let reported = row.map(|row| ["/what", "/actor", "/via"].map(|field| text(row, field)));
+    assert_eq!(reported, Some(["accept", "Ada", "git"]), "{audit}");
 }
 
 #[test]
@@ -148,7 +148,7 @@ fn an_empty_tree_is_held_until_it_is_confirmed() {
 }
 
 #[test]
-fn a_word_for_a_rewritten_history_lets_nothing_else_go() {
+fn confirming_a_rewritten_history_releases_nothing_else() {
     let (cluster, _) = Cluster::with(&[("web", service("web")), ("api", service("api"))]);
     let git = |arguments: &[&str]| cluster.repo.git(arguments).unwrap();
     git(&["checkout", "--quiet", "--orphan", "other"]);

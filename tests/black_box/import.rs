@@ -112,7 +112,7 @@ fn slow_import_keeps_compose_networks_without_root() -> Result<()> {
         );
     }
     let warning = "memory and cpu limits are not enforced";
-    assert!(dev.said().contains(warning), "{}", dev.tail());
+    assert!(dev.log_output().contains(warning), "{}", dev.tail());
     await_log(&dev, "default", "db-0\ndenied")
 }
 

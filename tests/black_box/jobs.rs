@@ -80,12 +80,12 @@ fn no_index_and_no_instant_runs_twice_though_the_kernel_is_killed() {
     cluster.dev.ok(&["wait", "--revision", "HEAD"]).unwrap();
     let before = lines(&instants, 1).len();
     cluster.dev.ok(&["jobs", "resume", "tick"]).unwrap();
-    // One may be of a run that was under way.
+    // One may belong to a run that was in progress.
     lines(&instants, before + 2);
 }
 
 #[test]
-fn what_a_task_says_just_before_it_ends_reaches_the_next_job_and_a_failure_is_told() {
+fn the_last_message_of_a_task_reaches_the_next_job_and_a_failure_is_reported() {
     if !has_program("python3") {
         kelson_testkit::skip("there is no python3 to talk over a socket with");
         return;

@@ -1,5 +1,5 @@
-//! What happens to the machine itself: a full disk, limits that are met, limits that are changed by
-//! hand; and what only some machines have.
+//! Conditions of the host: a full disk, exceeded limits, manually changed limits, and hardware that
+//! only some hosts have.
 
 use std::fs;
 use std::path::PathBuf;
@@ -26,7 +26,7 @@ fn memory_limit(pid: u32) -> Option<PathBuf> {
 }
 
 #[test]
-fn a_memory_limit_changed_by_hand_is_put_back_and_reported() {
+fn a_manually_changed_memory_limit_is_reverted_and_reported() {
     let (cluster, _) = Cluster::with(&[("web", service("web"))]);
     let task = cluster.dev.running("Service/web").unwrap().remove(0);
     let Some(limit) = memory_limit(pid(&task)) else {
@@ -52,7 +52,7 @@ fn a_memory_limit_changed_by_hand_is_put_back_and_reported() {
 }
 
 #[test]
-fn a_task_that_takes_more_memory_than_it_may_is_ended_and_says_so() {
+fn a_task_that_exceeds_its_memory_limit_is_killed_and_reported() {
     let cluster = Cluster::empty();
     let manifest = "apiVersion: kelson/v1\nkind: Service\nmetadata: {name: glutton, namespace: shop}\nspec:\n  run: {command: sh, args: [-c, \"x=$$(head -c 200000000 /dev/zero | tr '\\\\0' x); echo $${#x}\"]}\n  resources: {cpus: 0.1, memory: 32Mi}\n";
     cluster.repo.write("kelson/glutton.yaml", manifest).unwrap();
@@ -85,7 +85,7 @@ fn a_task_that_takes_more_memory_than_it_may_is_ended_and_says_so() {
 }
 
 #[test]
-fn tasks_that_ask_for_a_gpu_are_told_of_one_each() {
+fn tasks_that_request_a_gpu_get_one_each() {
     let repo = TestRepo::init().unwrap();
     let gpus = ["--agent-device", "gpus=first,second"];
     let dev = Dev::builder().repo(repo.path()).args(gpus).start().unwrap();
@@ -96,12 +96,12 @@ fn tasks_that_ask_for_a_gpu_are_told_of_one_each() {
     cluster
         .dev
         .wait_for("each task has a gpu", DEADLINE, |cli| {
-            let said = cli.run(&["logs", "net", "-n", "shop"])?.stdout;
-            let has_both = said.contains("on first") && said.contains("on second");
+            let output = cli.run(&["logs", "net", "-n", "shop"])?.stdout;
+            let has_both = output.contains("on first") && output.contains("on second");
             Ok(if has_both {
                 Look::Found(())
             } else {
-                Look::NotYet(said)
+                Look::NotYet(output)
             })
         })
         .unwrap();
@@ -131,7 +131,7 @@ impl Drop for SmallDisk {
 }
 
 #[test]
-fn a_full_disk_stops_nothing_that_runs_and_is_got_over() {
+fn a_full_disk_stops_no_running_task_and_the_node_recovers() {
     let Some(disk) = SmallDisk::mount(64) else {
         kelson_testkit::skip("a small file system cannot be mounted here (it needs root)");
         return;
@@ -162,19 +162,19 @@ fn a_full_disk_stops_nothing_that_runs_and_is_got_over() {
     cluster
         .dev
         .wait_for("somebody says that the disk is full", DEADLINE, |_| {
-            let mut said = cluster.dev.said();
-            said.push_str(
+            let mut output = cluster.dev.log_output();
+            output.push_str(
                 &fs::read_to_string(cluster.dev.data_dir().join("logs/kernel.log"))
                     .unwrap_or_default(),
             );
             // If the agent notices first, nothing is placed there, and no write has to fail.
-            let is_said = ["full", "No space left", "low on disk space"]
+            let is_reported = ["full", "No space left", "low on disk space"]
                 .iter()
-                .any(|it| said.contains(it));
-            Ok(if is_said {
+                .any(|it| output.contains(it));
+            Ok(if is_reported {
                 Look::Found(())
             } else {
-                Look::NotYet(said)
+                Look::NotYet(output)
             })
         })
         .unwrap();

@@ -1,4 +1,4 @@
-//! Kelson from outside: real processes, real git, the documented verbs and JSON, and nothing else.
+//! Black-box tests: real processes, real git, and only the documented commands and JSON.
 #![expect(
     clippy::unwrap_used,
     clippy::panic,
@@ -13,6 +13,7 @@ mod autoscale;
 mod backup_loads;
 mod backup_tests;
 mod backups;
+mod bootstrap;
 mod canary_analysis;
 mod catalog;
 mod certificates;
@@ -30,7 +31,6 @@ mod drift;
 mod endpoints;
 mod first_steps;
 mod fleet;
-mod founded;
 mod framework_upgrades;
 mod frameworks;
 mod git;

@@ -30,7 +30,7 @@ pub(crate) fn id_of(cli: &Cli, name: &str) -> String {
         .to_owned()
 }
 
-/// Waits until `kelson status` shows people all three, who leads, and that none lags.
+/// Waits until `kelson status` shows all three, the leader, and that none lags.
 fn wait_for_the_table(members: &Members, cli: &Cli) {
     let shown = wait_for("the status shows the members", DEADLINE, || {
         let leader = members.settle()?;
@@ -72,7 +72,7 @@ fn members_join_by_tokens_vote_by_themselves_and_are_shown_by_each() {
     }
 }
 
-/// Somebody who makes tokens, one after another, at whichever member answers.
+/// A client that keeps creating tokens at any member that answers.
 pub(crate) struct Load {
     stop: Arc<AtomicBool>,
     work: JoinHandle<Vec<String>>,
@@ -81,10 +81,10 @@ pub(crate) struct Load {
 impl Load {
     pub(crate) fn start(cli: Cli) -> Load {
         let stop = Arc::new(AtomicBool::new(false));
-        let told = Arc::clone(&stop);
+        let received = Arc::clone(&stop);
         let work = std::thread::spawn(move || {
             let mut answered = Vec::new();
-            while !told.load(Ordering::Relaxed) {
+            while !received.load(Ordering::Relaxed) {
                 let create = ["token", "create", "--role", "reader", "-o", "json"];
                 let outcome = cli.run(&create).unwrap();
                 if outcome.code == Some(0) {
@@ -97,7 +97,7 @@ impl Load {
         Load { stop, work }
     }
 
-    /// Ends it, and looks whether each of three members knows all that was answered.
+    /// Stops it, and checks that each of three members has every acknowledged write.
     pub(crate) fn end(self, members: &Members) {
         self.stop.store(true, Ordering::Relaxed);
         let answered = self.work.join().unwrap();
@@ -120,7 +120,7 @@ fn nothing_answered_is_lost_when_the_leader_or_a_follower_is_killed_and_they_com
     for round in 0..2 {
         let leader = members.settle().unwrap();
         members.kill(leader).unwrap();
-        // Another one leads, and the changes go on.
+        // Another one leads, and the changes continue.
         let next = members.settle().unwrap();
         assert_ne!(next, leader);
         members.run(leader).unwrap();
@@ -134,10 +134,10 @@ fn nothing_answered_is_lost_when_the_leader_or_a_follower_is_killed_and_they_com
 }
 
 #[test]
-fn members_are_added_promoted_and_removed_for_good_and_leadership_is_handed_over() {
+fn members_are_added_promoted_and_removed_permanently_and_leadership_is_transferred() {
     let mut members = Members::raise(3).unwrap();
     let cli = members.cli();
-    // Room is made for one, which comes to it.
+    // A place is freed for a new member, which joins.
     let (name, address) = members.next();
     let added = cli
         .json(&["members", "add", &address, "--name", &name])
@@ -148,30 +148,30 @@ fn members_are_added_promoted_and_removed_for_good_and_leadership_is_handed_over
     assert_eq!(id_of(&cli, &name), "mbr_4");
     cli.ok(&["members", "promote", "mbr_4"]).unwrap();
     members.lead(fourth).unwrap();
-    // One that runs ends, and says why; so does one that was off meanwhile.
+    // A running one exits with the reason; so does one that was down meanwhile.
     let (second, third) = (id_of(&cli, "b"), id_of(&cli, "c"));
     let removed = cli.run(&["members", "remove", &second]).unwrap();
     assert_eq!(removed.code, Some(0), "{removed}");
-    // Its machine could still let anybody in.
+    // Its host could still admit any node.
     assert!(
         removed.stderr.contains("kelson access ca begin"),
         "{removed}"
     );
     assert_eq!(members.wait_ended(1).unwrap().code(), Some(5));
     assert!(
-        members.said(1).contains("was removed"),
+        members.log_output(1).contains("was removed"),
         "{}",
-        members.said(1)
+        members.log_output(1)
     );
     members.kill(2).unwrap();
     cli.ok(&["members", "remove", &third]).unwrap();
     for removed in [1, 2] {
         members.run_with(removed, &[]).unwrap();
         assert_eq!(members.wait_ended(removed).unwrap().code(), Some(5));
-        let said = members.said(removed);
-        assert!(said.contains("was removed"), "{said}");
+        let output = members.log_output(removed);
+        assert!(output.contains("was removed"), "{output}");
     }
-    // A leader that is removed hands over first, and nobody can remove the last one.
+    // A removed leader transfers leadership first, and the last member cannot be removed.
     cli.ok(&["members", "remove", "mbr_4"]).unwrap();
     members.wait_ended(fourth).unwrap();
     assert_eq!(members.settle().unwrap(), 0);
@@ -245,7 +245,7 @@ fn a_directory_that_is_not_the_members_own_is_refused_by_name() {
     let refused = other.cli().run(&[&join[..], &there].concat()).unwrap();
     assert_eq!(refused.code, Some(5), "{refused}");
     assert!(refused.stderr.contains("is for another one"), "{refused}");
-    // All that goes on as if nothing had been.
+    // None of that has any effect.
     members.run(1).unwrap();
     members.settle().unwrap();
 }
@@ -254,7 +254,7 @@ fn a_directory_that_is_not_the_members_own_is_refused_by_name() {
 fn a_member_that_moves_is_found_again_by_the_others() {
     let mut members = Members::raise(3).unwrap();
     let leader = members.settle().unwrap();
-    // The leader, and then everybody at once.
+    // The leader, and then all members together.
     let before = members.address(leader).unwrap().to_owned();
     members.kill(leader).unwrap();
     members

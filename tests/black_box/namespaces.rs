@@ -1,4 +1,4 @@
-//! Namespaces from the repository: what they may hold is held to, and said.
+//! Namespaces from the repository: their limits are enforced and reported.
 
 use kelson_testkit::manifest::service;
 use kelson_testkit::{Look, status};
@@ -14,7 +14,7 @@ fn limited_to(cpus: &str) -> String {
 }
 
 #[test]
-fn a_service_waits_for_the_limit_of_its_namespace_and_goes_on_once_it_is_raised() {
+fn a_service_waits_for_the_limit_of_its_namespace_and_continues_once_it_is_raised() {
     let cluster = Cluster::empty();
     let repo = &cluster.repo;
     // A task takes 0.02 cpus.
@@ -30,26 +30,26 @@ fn a_service_waits_for_the_limit_of_its_namespace_and_goes_on_once_it_is_raised(
         .dev
         .wait_until("two run", DEADLINE, two_run)
         .unwrap();
-    let told = cluster.dev.wait_for("one waits", DEADLINE, |cli| {
+    let reported = cluster.dev.wait_for("one waits", DEADLINE, |cli| {
         let why = cli.json(&["why", "web", "-n", "shop"])?;
         let lines = why["lines"].as_array().cloned().unwrap_or_default();
         let limit = lines.iter().find(|line| line["reason"] == "Limit");
-        let told = limit.map(|line| text(line, "/message").to_owned());
-        Ok(told.map_or_else(|| Look::NotYet(why.to_string()), Look::Found))
+        let reported = limit.map(|line| text(line, "/message").to_owned());
+        Ok(reported.map_or_else(|| Look::NotYet(why.to_string()), Look::Found))
     });
-    let told = told.unwrap();
-    assert!(told.contains("its quota of 0.04 cpus"), "{told}");
+    let reported = reported.unwrap();
+    assert!(reported.contains("its quota of 0.04 cpus"), "{reported}");
     let pending = cluster.dev.ok(&["why", "web.2", "-n", "shop"]).unwrap();
     assert!(pending.contains("Service shop/web"), "{pending}");
     let named = cluster
         .dev
         .wait_for("status names the quota", DEADLINE, |cli| {
-            let said = cli.run(&["status", "-n", "shop"])?.stderr;
-            let is_named = said.contains("its quota of 0.04 cpus");
+            let output = cli.run(&["status", "-n", "shop"])?.stderr;
+            let is_named = output.contains("its quota of 0.04 cpus");
             Ok(if is_named {
                 Look::Found(())
             } else {
-                Look::NotYet(said)
+                Look::NotYet(output)
             })
         });
     named.unwrap();

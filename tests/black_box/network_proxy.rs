@@ -80,7 +80,7 @@ fn kill(mut agent: Child) {
     agent.wait().unwrap();
 }
 
-/// Two members that tell their names over HTTP. Their roles are in the files `ROLES/ORDINAL`.
+/// Two members that serve their names over HTTP. Their roles are in the files `ROLES/ORDINAL`.
 const ELECTED: &str = r#"apiVersion: kelson/v1
 kind: Stateful
 metadata: {name: db, namespace: shop}

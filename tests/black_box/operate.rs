@@ -1,5 +1,5 @@
-//! What docs/operate tells an operator to type works, as far as one machine can show it: its
-//! addresses are those of loopback here.
+//! The commands of docs/operate work, as far as one host can show: its addresses are replaced with
+//! loopback addresses.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -17,10 +17,10 @@ const MEMBERS: &str = include_str!("../../docs/operate/members.md");
 const BACKUP: &str = include_str!("../../docs/operate/backup.md");
 const UPGRADE: &str = include_str!("../../docs/operate/upgrade.md");
 
-/// An operator with a terminal on each machine.
+/// An operator with a terminal on each node.
 pub(crate) struct Operator {
     home: tempfile::TempDir,
-    /// What stands for port 7460 of each machine, from `10.0.0.1` on.
+    /// The replacement for port 7460 of each node, from `10.0.0.1` on.
     ports: Vec<u16>,
     set: BTreeMap<String, String>,
     running: Vec<Child>,
@@ -80,7 +80,7 @@ impl Operator {
         shell
     }
 
-    /// Puts another program in the place of `kelson`, for what is typed from now on.
+    /// Replaces the `kelson` binary for later commands.
     fn install(&self, program: &Path) {
         let installed = self.home.path().join("bin");
         std::fs::create_dir(&installed).unwrap();
@@ -96,9 +96,12 @@ impl Operator {
             if output.status.success() {
                 return String::from_utf8(output.stdout).unwrap();
             }
-            let said = String::from_utf8_lossy(&output.stderr).into_owned();
-            let nobody = output.status.code() == Some(3);
-            assert!(nobody && since.elapsed() < DEADLINE, "$ {command}\n{said}");
+            let printed = String::from_utf8_lossy(&output.stderr).into_owned();
+            let is_unreachable = output.status.code() == Some(3);
+            assert!(
+                is_unreachable && since.elapsed() < DEADLINE,
+                "$ {command}\n{printed}"
+            );
         }
     }
 
@@ -224,7 +227,7 @@ fn wait_for_identity(file: &Path) {
 }
 
 #[test]
-fn every_command_of_the_set_up_of_several_machines_works() {
+fn every_command_of_the_multi_node_setup_works() {
     let mut operator = Operator::new();
     operator.read(SET_UP);
     let seen = operator.run("kelson agents");
@@ -232,7 +235,7 @@ fn every_command_of_the_set_up_of_several_machines_works() {
 }
 
 #[test]
-fn every_command_about_machines_that_come_and_go_works() {
+fn every_command_for_adding_and_removing_nodes_works() {
     let mut operator = Operator::new();
     operator.read(SET_UP);
     operator.read(MACHINES);

@@ -7,8 +7,8 @@ use kelson_model::code::Code;
 use kelson_testkit::{Cli, Look, TestRepo, wait_for};
 use serde_json::{Value, json};
 
+use crate::bootstrap::{Member, init_cluster};
 use crate::cluster::{Cluster, DEADLINE, text};
-use crate::founded::{Member, found};
 
 struct Api {
     origin: String,
@@ -114,7 +114,7 @@ fn another_cluster_gives_an_operator_a_valid_patch_and_a_reader_only_the_plan() 
     let (folder, repo) = (tempfile::tempdir().unwrap(), TestRepo::init().unwrap());
     let base = repo.commit_file("deploy/.keep", "", "Start").unwrap();
     let cli = Cli::new(env!("CARGO_BIN_EXE_kelson"), None, folder.path());
-    let data_dir = found(&cli, folder.path());
+    let data_dir = init_cluster(&cli, folder.path());
     let flags = ["--repo", repo.path().to_str().unwrap(), "--path", "deploy"];
     let member = Member::run_with(&cli, &data_dir, &flags);
     let admin = Cli::new(

@@ -192,13 +192,13 @@ fn idle(name: &str) -> String {
 fn two_instances_keep_their_options_secrets_and_data_through_upgrade_and_uninstall() {
     let it = Fixture::new();
     let dev = it.dev(&[]);
-    let said = it.ok(&dev, "install @/db --set text=1.10 --wait").stdout;
+    let output = it.ok(&dev, "install @/db --set text=1.10 --wait").stdout;
     for wanted in [
         "profile dev",
         "db.default.kelson.internal:80 (outside the cluster: 127.0.0.1:",
         "kelson secret show db-password",
     ] {
-        assert!(said.contains(wanted), "{said}");
+        assert!(output.contains(wanted), "{output}");
     }
     let second = it.json(&dev, "install db --catalog @ --name other -n shop --wait");
     assert_eq!(
@@ -218,7 +218,7 @@ fn two_instances_keep_their_options_secrets_and_data_through_upgrade_and_uninsta
             .unwrap(),
         first
     );
-    assert!(!said.contains(&first));
+    assert!(!output.contains(&first));
 
     let overlay = "kelson/packages/db.yaml";
     let patch = "  # Ours.\n  patches: [{target: {}, merge: {metadata: {labels: {team: data}}}}]\n";
@@ -254,8 +254,8 @@ fn two_instances_keep_their_options_secrets_and_data_through_upgrade_and_uninsta
             .contains("db is up to date")
     );
 
-    let said = it.ok(&dev, "uninstall db").stderr;
-    let confirm = said
+    let output = it.ok(&dev, "uninstall db").stderr;
+    let confirm = output
         .split('`')
         .find(|it| it.starts_with("kelson confirm"))
         .unwrap();
@@ -287,8 +287,8 @@ fn two_instances_keep_their_options_secrets_and_data_through_upgrade_and_uninsta
         .unwrap();
     it.repo.git(&["checkout", "HEAD~", "--", secret]).unwrap();
     it.repo.commit("restore the password").unwrap();
-    let said = it.ok(&dev, "install @/db --wait").stderr;
-    assert!(!said.contains("earlier install"), "{said}");
+    let output = it.ok(&dev, "install @/db --wait").stderr;
+    assert!(!output.contains("earlier install"), "{output}");
     assert_eq!(password(), first);
     // Without a readiness check, the task is healthy before its shell has written.
     let read = "until grep -q hello data/seen; do sleep 0.1; done; cat data/seen";
@@ -314,11 +314,11 @@ fn a_dependency_is_installed_starts_first_and_cannot_be_uninstalled() {
     let answer = it.json(&dev, "install @/app --set db.text=from-app");
     assert_eq!(answer["instances"][0]["overlay"], "deploy/packages/db.yaml");
     dev.wait_for("db runs", DEADLINE, |cli| {
-        let said = cli.run(&["logs", "db"])?.stdout;
-        Ok(if said.contains("from-app") {
+        let output = cli.run(&["logs", "db"])?.stdout;
+        Ok(if output.contains("from-app") {
             Look::Found(())
         } else {
-            Look::NotYet(said)
+            Look::NotYet(output)
         })
     })
     .unwrap();

@@ -119,15 +119,15 @@ fn a_pipeline_keeps_one_comment_with_the_plan_and_fails_where_a_policy_denies() 
     commit(3);
     let comment = run(1, "PATCH /repos/acme/shop/issues/comments/3");
     assert!(comment.contains("Denied by a policy"), "{comment}");
-    for verb in ["validate", "plan"] {
-        let told = cli.run(&[verb, "-o", "sarif"]).unwrap();
-        assert_eq!(told.code, Some(1), "{told}");
-        let log = told.json().unwrap();
+    for subcommand in ["validate", "plan"] {
+        let output = cli.run(&[subcommand, "-o", "sarif"]).unwrap();
+        assert_eq!(output.code, Some(1), "{output}");
+        let log = output.json().unwrap();
         let denial = &log["runs"][0]["results"][0];
-        assert_eq!(denial["ruleId"], Code::PolicyDenies.id(), "{told}");
+        assert_eq!(denial["ruleId"], Code::PolicyDenies.id(), "{output}");
         assert!(
             text(denial, "/message/text").contains("two are enough"),
-            "{told}"
+            "{output}"
         );
     }
 

@@ -1,4 +1,4 @@
-//! Where tasks may go, by what the agent of `kelson dev` says about its machine.
+//! Placement by the attributes that the agent of `kelson dev` reports.
 
 use kelson_testkit::manifest::{Service, service};
 use kelson_testkit::{Cli, Look};

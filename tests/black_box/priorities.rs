@@ -1,5 +1,4 @@
-//! Priorities: what takes only what is left over gives its room to whoever needs it, and has it
-//! back afterwards.
+//! Priorities: a best-effort task is preempted when its capacity is needed, and returns afterwards.
 
 use kelson_testkit::manifest::service;
 use kelson_testkit::{Dev, TestRepo, status};
@@ -8,11 +7,11 @@ use serde_json::Value;
 use crate::cluster::{Cluster, DEADLINE, text};
 
 #[test]
-fn a_revocable_task_is_preempted_by_a_service_that_finds_no_room_and_comes_back() {
+fn a_revocable_task_is_preempted_by_a_service_that_does_not_fit_and_returns() {
     let repo = TestRepo::init().unwrap();
     let dev = Dev::builder()
         .repo(repo.path())
-        // Room for two tasks.
+        // Capacity for two tasks.
         .args(["--agent-cpus", "0.04"])
         .start()
         .unwrap();
@@ -33,9 +32,12 @@ fn a_revocable_task_is_preempted_by_a_service_that_finds_no_room_and_comes_back(
     assert_eq!(cluster.answers("Service/web"), ["web 1"]);
     let events = cluster.dev.json(&["events", "-A"]).unwrap();
     let events = events["items"].as_array().unwrap();
-    let told = events.iter().find(|event| event["reason"] == "GivesWay");
-    let told = text(told.unwrap(), "/message");
-    assert!(told.contains("is preempted by Service shop/web"), "{told}");
+    let reported = events.iter().find(|event| event["reason"] == "GivesWay");
+    let reported = text(reported.unwrap(), "/message");
+    assert!(
+        reported.contains("is preempted by Service shop/web"),
+        "{reported}"
+    );
     cluster.repo.remove("kelson/web.yaml").unwrap();
     let alone = cluster.repo.commit("web is not wanted any more").unwrap();
     cluster.dev.settle(&alone).unwrap();

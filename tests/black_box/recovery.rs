@@ -10,8 +10,8 @@ use kelson_testkit::{Cli, Look, Members, TestRepo, programs, wait_for};
 use kelson_trust::{AgeKey, Keyring, TrustDirectory};
 
 use crate::archives::{only, until};
+use crate::bootstrap::{init_cluster, start};
 use crate::cluster::{DEADLINE, file, pid, text};
-use crate::founded::{found, start};
 use crate::upgrade::SLEEPER;
 
 fn words(line: &str) -> Vec<&str> {
@@ -38,9 +38,9 @@ fn expect_refused_start(members: &mut Members, member: usize, part: &str) {
     members.run_with(member, &[]).unwrap();
     assert_eq!(members.wait_ended(member).unwrap().code(), Some(5));
     assert!(
-        members.said(member).contains(part),
+        members.log_output(member).contains(part),
         "{}",
-        members.said(member)
+        members.log_output(member)
     );
 }
 
@@ -110,7 +110,7 @@ fn a_lagging_survivor_recovers_the_cluster_and_fences_two_returning_members() {
     });
     assert!(is_alive(pid(&moved)) && cli.running("Service/web").unwrap().is_empty());
 
-    // The old members form a quorum while nothing can tell them of the recovery.
+    // The old members form a quorum while they cannot learn of the recovery.
     members.kill(1).unwrap();
     members.kill_agent(1).unwrap();
     members.run(0).unwrap();
@@ -332,16 +332,16 @@ fn root_leaves_only_files_of_the_data_directorys_owner() {
     }
     let folder = tempfile::tempdir().unwrap();
     let cli = Cli::new(programs::kelson().unwrap(), None, folder.path());
-    let data = found(&cli, folder.path());
+    let data = init_cluster(&cli, folder.path());
     let chown = kelson_testkit::command("chown")
         .args(["-R", "4711:4712"])
         .arg(folder.path())
         .status();
     assert!(chown.unwrap().success());
-    for verb in ["credentials", "credentials --file mine", "recover --yes"] {
+    for subcommand in ["credentials", "credentials --file mine", "recover --yes"] {
         expect(
             &cli,
-            &format!("kernel {verb} --data-dir {}", data.display()),
+            &format!("kernel {subcommand} --data-dir {}", data.display()),
             0,
             "",
         );

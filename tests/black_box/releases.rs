@@ -168,8 +168,8 @@ fn a_canary_waits_until_a_person_promotes_it_which_a_pause_forbids() {
     let outcome = cluster.dev.run(&["rollout", "promote", "web"]).unwrap();
     assert!(outcome.stderr.contains("resume it first"), "{outcome}");
     cluster.dev.ok(&["rollout", "resume", "web"]).unwrap();
-    let said = cluster.dev.ok(&["rollout", "promote", "web"]).unwrap();
-    assert_eq!(said, "web is promoted past step 1 of 1\n");
+    let output = cluster.dev.ok(&["rollout", "promote", "web"]).unwrap();
+    assert_eq!(output, "web is promoted past step 1 of 1\n");
     cluster.dev.ok(&wait).unwrap();
     let outcome = cluster.dev.run(&["rollout", "promote", "web"]).unwrap();
     assert_eq!(outcome.code, Some(5), "{outcome}");
@@ -210,7 +210,7 @@ spec:
         let outcome = release(good);
         assert_eq!(outcome.code, Some(0), "{outcome}");
     }
-    // An action that is no gate is run by hand.
+    // An action that is no gate is run manually.
     let file = tempfile::NamedTempFile::new().unwrap();
     let to = format!("TO={}", file.path().display());
     cluster.dev.ok(&["run", "web", "greet", &to]).unwrap();

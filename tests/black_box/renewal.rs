@@ -1,4 +1,4 @@
-//! Certificates renew themselves, and one CA takes the place of another under a running cluster.
+//! Certificates are renewed automatically, and a CA is replaced under a running cluster.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -11,8 +11,8 @@ use kelson_model::time::WallTime;
 use kelson_testkit::{Cli, Look, Members, keys, wait_for};
 use kelson_trust::{CertificateAuthority, Credentials, TrustDirectory};
 
+use crate::bootstrap::{Member, init_cluster, ready_agent, start};
 use crate::cluster::DEADLINE;
-use crate::founded::{Member, found, ready_agent, start};
 
 const PROGRAM: &str = env!("CARGO_BIN_EXE_kelson");
 
@@ -37,12 +37,11 @@ fn until(data_dir: &Path) -> WallTime {
     own.info().until
 }
 
-/// Gives a machine a certificate of which two thirds are over in some seconds; says until when it
-/// holds.
+/// Gives a node a certificate that is due for renewal in some seconds, and returns its expiry.
 fn age(data_dir: &Path, authority: &CertificateAuthority, hosts: &[String]) -> WallTime {
     let folder = TrustDirectory::new(data_dir);
     let (own, bundle) = folder.load().unwrap().unwrap();
-    // It has begun an hour ago, for clocks that are late.
+    // It is valid from an hour ago, for clocks that are behind.
     let life = Millis((30 * 60 + 5) * 1000);
     let identity = &own.info().identity;
     let aged = authority.issue(identity, hosts, now(), life).unwrap();
@@ -51,10 +50,10 @@ fn age(data_dir: &Path, authority: &CertificateAuthority, hosts: &[String]) -> W
 }
 
 #[test]
-fn the_certificate_of_a_machine_that_runs_is_renewed_by_itself() {
+fn the_certificate_of_a_running_node_is_renewed_automatically() {
     let folder = tempfile::tempdir().unwrap();
     let cli = Cli::new(PROGRAM, None, folder.path());
-    let data_dir = found(&cli, folder.path());
+    let data_dir = init_cluster(&cli, folder.path());
     let credentials = data_dir.join("admin.credentials");
     let authority = TrustDirectory::new(&data_dir).ca_key_file();
     let authority = CertificateAuthority::load(&authority).unwrap().unwrap();
@@ -87,7 +86,7 @@ fn the_certificate_of_a_machine_that_runs_is_renewed_by_itself() {
     assert_eq!(ready_agent(&cli, &admin), id);
 }
 
-/// The CAs that a machine believes, and the one that has certified it.
+/// The CAs that a node trusts, and the one that issued its certificate.
 fn known(data_dir: &Path) -> (Vec<Digest>, Option<Digest>) {
     let (own, bundle) = TrustDirectory::new(data_dir).load().unwrap().unwrap();
     (bundle.fingerprints(), own.issuer_fingerprint())
@@ -109,7 +108,7 @@ fn holding(path: &Path, traces: &[Vec<u8>]) -> Vec<PathBuf> {
     let bytes = fs::read(path).unwrap_or_default();
     let is_held = traces.iter().any(|trace| {
         let mut parts = bytes.windows(trace.len());
-        // The first look is quick, and spares the second a megabyte of zeros.
+        // The first check is quick, and spares the second a megabyte of zeros.
         bytes.contains(&trace[0]) && parts.any(|part| part == trace.as_slice())
     });
     is_held.then(|| path.to_owned()).into_iter().collect()
@@ -140,7 +139,7 @@ fn no_key_is_in_a_log_or_an_archive(members: &Members, traces: &[Vec<u8>]) {
 }
 
 #[test]
-fn a_ca_is_replaced_while_everybody_goes_on() {
+fn a_ca_is_replaced_while_all_nodes_keep_running() {
     let mut members = Members::raise(3).unwrap();
     // It learns of the others by its session alone.
     let first = members.address(0).unwrap().to_owned();
@@ -156,10 +155,10 @@ fn a_ca_is_replaced_while_everybody_goes_on() {
     cli.ok(&["access", "ca", "begin"]).unwrap();
     wait_until("the agent believes both", || known(&agent).0.len() == 2);
     assert_eq!(known(&agent).1, Some(old_ca.clone()));
-    // Nobody is left behind: the new key is held by all members before it certifies.
+    // All members have the new key before it issues certificates.
     let refused = cli.run(&["access", "ca", "certify"]).unwrap();
-    let told = format!("{}: ", Code::CaRotationRefused.id());
-    assert!(refused.stderr.contains(&told), "{refused}");
+    let message = format!("{}: ", Code::CaRotationRefused.id());
+    assert!(refused.stderr.contains(&message), "{refused}");
     members.run(0).unwrap();
     wait_until_all_follow(&cli);
     cli.ok(&["access", "renew"]).unwrap();
@@ -167,10 +166,10 @@ fn a_ca_is_replaced_while_everybody_goes_on() {
     wait_until_all_follow(&cli);
     cli.ok(&["access", "ca", "drop"]).unwrap();
     wait_until_all_follow(&cli);
-    let (believed, by) = known(&agent);
+    let (trusted, by) = known(&agent);
     let new_ca = by.unwrap();
     assert_ne!(new_ca, old_ca);
-    assert_eq!(believed, std::slice::from_ref(&new_ca));
+    assert_eq!(trusted, std::slice::from_ref(&new_ca));
     for member in 0..3 {
         let data_dir = members.data_dir(member).unwrap();
         assert_eq!(known(data_dir), known(&agent));
@@ -178,7 +177,7 @@ fn a_ca_is_replaced_while_everybody_goes_on() {
         let key = CertificateAuthority::load(&key).unwrap().unwrap();
         assert_eq!(key.fingerprint(), new_ca);
     }
-    // They come back as what they are now, and let others in.
+    // They restart with their new certificates, and admit other nodes.
     members.kill(1).unwrap();
     members.run(1).unwrap();
     members.settle().unwrap();
@@ -187,7 +186,7 @@ fn a_ca_is_replaced_while_everybody_goes_on() {
     members.settle().unwrap();
     traces.extend(key_traces(&members));
     no_key_is_in_a_log_or_an_archive(&members, &traces);
-    // Who has not renewed what lets them in is a stranger.
+    // Credentials that were not renewed are rejected.
     old.save(&members.credentials()).unwrap();
     let outcome = cli.run(&["status"]).unwrap();
     assert_ne!(outcome.code, Some(0), "{outcome}");

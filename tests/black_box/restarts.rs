@@ -25,7 +25,7 @@ fn the_agent_killed_and_back_has_the_same_processes() {
         before.iter().all(|pid| processes::is_alive(*pid)),
         "a task died with its agent"
     );
-    // It has really taken them over: it ends one and starts another when git says so.
+    // It has adopted them: it stops one and starts another when git changes.
     let next = cluster.commit("web", &service("web").instances(1));
     assert_ne!(next, commit);
     cluster.dev.settle(&next).unwrap();
@@ -130,7 +130,7 @@ fn dev_killed_in_the_middle_of_a_rollout_finishes_it() {
 }
 
 #[test]
-fn a_second_dev_on_the_same_data_is_refused_and_told_who_has_it() {
+fn a_second_dev_on_the_same_data_is_refused_with_the_owner_of_the_lock() {
     let repo = TestRepo::init().unwrap();
     let first = Dev::builder().repo(repo.path()).start().unwrap();
     let data = first.data_dir().to_string_lossy().into_owned();

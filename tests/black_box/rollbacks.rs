@@ -5,8 +5,8 @@ use kelson_testkit::manifest::service;
 use kelson_testkit::{Cli, Look, TestRepo, wait_for};
 use serde_json::{Value, json};
 
+use crate::bootstrap::{Member, init_cluster};
 use crate::cluster::{Cluster, DEADLINE, file};
-use crate::founded::{Member, found};
 
 /// Asserts a command's exit code, and returns its output.
 #[track_caller]
@@ -193,7 +193,7 @@ fn a_team_rolls_back_its_own_source_and_workloads_but_not_the_shared_source() {
     shared.commit_file(&file("own"), source, "own").unwrap();
     let folder = tempfile::tempdir().unwrap();
     let cli = Cli::new(env!("CARGO_BIN_EXE_kelson"), None, folder.path());
-    let data_dir = found(&cli, folder.path());
+    let data_dir = init_cluster(&cli, folder.path());
     let member = Member::run_with(
         &cli,
         &data_dir,

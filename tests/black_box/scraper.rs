@@ -1,4 +1,4 @@
-//! The Prometheus of the distribution, set up as docs/operate/monitoring.md says.
+//! The distribution's Prometheus, set up as in docs/operate/monitoring.md.
 
 use std::fs::{self, File};
 use std::path::Path;
@@ -9,8 +9,8 @@ use kelson_testkit::{Cli, Look, PortRange, http, wait_for};
 use serde_json::Value;
 use tempfile::TempDir;
 
+use crate::bootstrap::Running;
 use crate::cluster::DEADLINE;
-use crate::founded::Running;
 
 const PAGE: &str = include_str!("../../docs/operate/monitoring.md");
 
@@ -36,7 +36,7 @@ pub(crate) struct Scraper {
 }
 
 impl Scraper {
-    /// Starts it for the founder of a cluster; `None` where the package could not be had.
+    /// Starts it for the first member of a cluster; `None` if the package is unavailable.
     pub(crate) fn start(cli: &Cli, data_dir: &Path, member: &str) -> Option<Scraper> {
         let package = Package::find("prometheus").unwrap()?;
         let folder = tempfile::tempdir().unwrap();
@@ -83,13 +83,13 @@ impl Scraper {
             if sample("up") == "1" && sample("kelson_turns_total").is_string() {
                 return Ok(Look::Found(()));
             }
-            let said = fs::read_to_string(self.folder.path().join("said"))?;
-            Ok(Look::NotYet(format!("{}\n{said}", self.ask("targets"))))
+            let output = fs::read_to_string(self.folder.path().join("said"))?;
+            Ok(Look::NotYet(format!("{}\n{output}", self.ask("targets"))))
         });
         read.unwrap();
     }
 
-    /// Has promtool look at the page, which objects to more than a scraper does.
+    /// Checks the page with promtool, which is stricter than a scraper.
     pub(crate) fn check_the_page(&self) {
         let url = format!("https://{}/metrics", self.member);
         let page = self.admin.get(&url, DEADLINE).unwrap().body;

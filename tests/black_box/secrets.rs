@@ -1,4 +1,4 @@
-//! Secrets on several machines: who gets a value, and that nothing else has it.
+//! Secrets on several nodes: which tasks get a value, and that nothing else has it.
 
 use std::fs;
 use std::io::{BufRead as _, BufReader, Write as _};
@@ -47,7 +47,7 @@ struct Shop {
 }
 
 impl Shop {
-    /// The command line in the repository, for whom these credentials let in.
+    /// The CLI in the repository, with these credentials.
     fn cli_of(&self, credentials: PathBuf) -> Cli {
         let address = Some(self.members.addresses());
         Cli::new(programs::kelson().unwrap(), address, self.repo.path())
@@ -93,7 +93,7 @@ impl Shop {
         wait_for(what, DEADLINE, look).unwrap()
     }
 
-    /// Commits, and gives the process of the one task that runs then.
+    /// Commits, and returns the process of the only task that runs then.
     fn release(&self, message: &str) -> u32 {
         let commit = self.repo.commit(message).unwrap();
         self.until(message, |status| is_settled(status, &commit));
@@ -127,7 +127,7 @@ fn file_of(pid: u32, path: &str) -> Vec<u8> {
     fs::read(format!("/proc/{pid}/cwd/{path}")).unwrap()
 }
 
-/// The files below a folder that have a text in them; links are not followed.
+/// The files below a folder that contain a string; links are not followed.
 fn holding(folder: &Path, text: &str) -> String {
     let mut grep = std::process::Command::new("grep");
     let found = grep
@@ -149,7 +149,7 @@ fn a_value_reaches_its_task_through_every_change_of_keys_and_members_and_nothing
     shop.ok("secret encrypt vault -n shop --on-members");
     shop.hold(0);
     shop.repo.write(&file("web"), WEB).unwrap();
-    let mut told = shop.ok("plan");
+    let mut output = shop.ok("plan");
     let first = shop.release("web");
     assert_eq!(variable(first, "PASSWORD"), Some(format!("{CANARY}-one")));
     assert_eq!(variable(first, "TOKEN"), Some(format!("{CANARY}-vault")));
@@ -171,7 +171,7 @@ fn a_value_reaches_its_task_through_every_change_of_keys_and_members_and_nothing
         })
     })
     .unwrap();
-    // Its keys were sealed unasked, and go over to a seal that is named.
+    // Its keys were sealed by default, and move to a named seal.
     let data = shop.members.data_dir(0).unwrap();
     assert!(data.join("secret-keys").exists());
     assert_eq!(holding(data, "AGE-SECRET-KEY"), "");
@@ -200,9 +200,9 @@ fn a_value_reaches_its_task_through_every_change_of_keys_and_members_and_nothing
     let status = shop.until("it is refused", |status| !errors(status).is_empty());
     assert_eq!(errors(&status)[0]["code"], Code::BadSecret.id(), "{status}");
     assert!(status.to_string().contains("another namespace"), "{status}");
-    told += &status.to_string();
+    output += &status.to_string();
     assert_eq!(shop.running(), first);
-    // Nor is it shown to whoever administers that one, under either name.
+    // Nor is it shown to the administrator of that one, under either name.
     let token = shop.members.token(&words("--role admin -n blog")).unwrap();
     let home = tempfile::tempdir().unwrap();
     let own = home.path().join("blog");
@@ -216,7 +216,7 @@ fn a_value_reaches_its_task_through_every_change_of_keys_and_members_and_nothing
     shop.repo.remove(&file("thief")).unwrap();
     fs::remove_dir_all(shop.repo.path().join("secrets/blog")).unwrap();
 
-    // The member that has made the key goes for good.
+    // The member that created the key is removed permanently.
     let second = shop.members.join().unwrap();
     shop.hold(second);
     shop.members.settle().unwrap();
@@ -256,8 +256,8 @@ fn a_value_reaches_its_task_through_every_change_of_keys_and_members_and_nothing
     // The turns of both rollouts are searched with all the rest.
     let turns = shop.members.data_dir(0).unwrap().with_file_name("turns");
     let replay = "framework replay service -n shop -o wide --save";
-    told += &shop.ok(&format!("{replay} {}", turns.display()));
-    told +=
+    output += &shop.ok(&format!("{replay} {}", turns.display()));
+    output +=
         &a_source_uses_its_token_and_the_secret_of_its_webhooks(&mut shop, second, ports.nth(0));
 
     let audit = shop.ok("audit -o json");
@@ -275,14 +275,14 @@ fn a_value_reaches_its_task_through_every_change_of_keys_and_members_and_nothing
         "why Source/far",
         "plan",
     ] {
-        told += &shop
+        output += &shop
             .cli()
             .run(&words(&format!("{line} -n shop -o json")))
             .unwrap()
             .to_string();
     }
-    told += &audit;
-    assert!(!told.contains(CANARY) && !told.contains(SENT));
+    output += &audit;
+    assert!(!output.contains(CANARY) && !output.contains(SENT));
     let all = shop.members.data_dir(0).unwrap().parent().unwrap();
     let saved = all.join("saved");
     shop.ok(&format!("snapshot save {} --without-keys", saved.display()));
@@ -307,7 +307,7 @@ fn a_value_reaches_its_task_through_every_change_of_keys_and_members_and_nothing
     a_tenant_gets_no_value_by_a_rotation_and_holds_none_up(&shop);
 }
 
-/// Its forge refuses the token, so that there is an error to tell. Returns what is told.
+/// Its forge refuses the token, so that there is an error to report. Returns the reports.
 fn a_source_uses_its_token_and_the_secret_of_its_webhooks(
     shop: &mut Shop,
     member: usize,
@@ -400,8 +400,8 @@ fn no_value_is_encrypted_for_a_dropped_key(shop: &Shop, dropped: &str) {
 
     let mut edit = shop.cli().command(&words("secret edit db -n shop"));
     let refused = edit.env("VISUAL", "echo").output().unwrap();
-    let told = String::from_utf8(refused.stderr).unwrap();
-    assert!(told.contains("was dropped"), "{told}");
+    let output = String::from_utf8(refused.stderr).unwrap();
+    assert!(output.contains("was dropped"), "{output}");
     assert!(refused.stdout.is_empty(), "the editor has run");
 
     let identity = identity.path().display();
@@ -434,12 +434,12 @@ fn a_tenant_gets_no_value_by_a_rotation_and_holds_none_up(shop: &Shop) {
 
     let done = run(&format!("secret rotate --new-key --also {own}"));
     assert_eq!(done.code, Some(5), "{done}");
-    for told in [
+    for output in [
         format!("also encrypts shop/db for the key {own}"),
         format!("would encrypt shop/db for the key {}", key_id(&tenant)),
         "bad/secrets/recipients:1".to_owned(),
     ] {
-        assert!(done.stderr.contains(&told), "{told}: {done}");
+        assert!(done.stderr.contains(&output), "{output}: {done}");
     }
     assert!(done.stdout.contains("secrets/recipients\n"), "{done}");
     assert_eq!(shop.keys().len(), keys + 1);
@@ -472,17 +472,17 @@ fn no_file_of_a_secret_is_overlooked_and_no_private_key_is_taken_for_a_recipient
         String::from_utf8(child.wait_with_output().unwrap().stderr).unwrap()
     };
     assert!(!encrypt("team").contains("is unchanged"));
-    let told = encrypt("");
+    let output = encrypt("");
     assert!(
-        told.contains("team/secrets/default/db.age is unchanged"),
-        "{told}"
+        output.contains("team/secrets/default/db.age is unchanged"),
+        "{output}"
     );
     let keys = format!("# ours\n{}\n", own.public());
     repo.write("team/secrets/recipients", keys + "AGE-SECRET-KEY-PQ-1\n")
         .unwrap();
-    let told = encrypt("team");
+    let output = encrypt("team");
     assert!(
-        told.contains("recipients:3: this is a private key"),
-        "{told}"
+        output.contains("recipients:3: this is a private key"),
+        "{output}"
     );
 }

@@ -1,4 +1,4 @@
-//! Simulated agents: a cluster places tasks on them as on any, and goes on without them.
+//! Simulated agents: a cluster places tasks on them as on any other, and continues without them.
 
 use std::collections::BTreeSet;
 use std::fs::File;
@@ -40,27 +40,31 @@ impl Simulation {
         Simulation { child, folder }
     }
 
-    fn said(&self, stream: &str) -> String {
+    fn log_output(&self, stream: &str) -> String {
         std::fs::read_to_string(self.folder.path().join(stream)).unwrap()
     }
 
-    /// The line that says that all agents are attached.
+    /// The line that reports that all agents are attached.
     fn ready(&mut self) -> Value {
         let line = wait_for("all agents are attached", DEADLINE, || {
-            assert!(self.child.try_wait()?.is_none(), "{}", self.said("stderr"));
-            let stdout = self.said("stdout");
+            assert!(
+                self.child.try_wait()?.is_none(),
+                "{}",
+                self.log_output("stderr")
+            );
+            let stdout = self.log_output("stdout");
             let line = stdout.split_once('\n').map(|(line, _)| line.to_owned());
-            Ok(line.map_or(Look::NotYet(self.said("stderr")), Look::Found))
+            Ok(line.map_or(Look::NotYet(self.log_output("stderr")), Look::Found))
         });
         serde_json::from_str(&line.unwrap()).unwrap()
     }
 
-    /// Ends it as Ctrl-C does; gives its exit code.
+    /// Stops it as Ctrl-C does, and returns its exit code.
     fn end(&mut self) -> Option<i32> {
         assert!(processes::signal(self.child.id(), Signal::INT));
         let status = wait_for("it has ended", DEADLINE, || {
             let ended = self.child.try_wait()?;
-            Ok(ended.map_or(Look::NotYet(self.said("stderr")), Look::Found))
+            Ok(ended.map_or(Look::NotYet(self.log_output("stderr")), Look::Found))
         });
         status.unwrap().code()
     }
@@ -103,7 +107,7 @@ fn a_cluster_of_its_own_places_the_tasks_of_a_repository_on_fifty_simulated_agen
 
     let address = text(&ready, "/address").to_owned();
     let cli = Cli::new(&program, Some(address), repo.path());
-    // Each has room for five of them.
+    // Each fits five of them.
     assert!(agents_of_web(&cli, 200).len() >= 40);
     assert_eq!(agents(&cli, "ready"), 50);
     let typed = ["timeline", "--agent", "simulated-7"];
@@ -133,7 +137,7 @@ fn a_cluster_of_its_own_places_the_tasks_of_a_repository_on_fifty_simulated_agen
 #[test]
 fn simulated_agents_join_a_running_dev_are_gone_when_they_leave_and_may_die() {
     let repo = TestRepo::init().unwrap();
-    // Its own agent has room for no task.
+    // Its own agent fits no task.
     let dev = Dev::builder()
         .repo(repo.path())
         .args(["--agent-cpus", "0.01"])
@@ -147,7 +151,7 @@ fn simulated_agents_join_a_running_dev_are_gone_when_they_leave_and_may_die() {
         dev.ok(&["agents"]).unwrap().matches(" cordoned ").count(),
         2
     );
-    assert_eq!(idle.end(), Some(0), "{}", idle.said("stdout"));
+    assert_eq!(idle.end(), Some(0), "{}", idle.log_output("stdout"));
 
     let typed = ["simulate", "--take-tasks", "--agents", "50", "-o", "json"];
     let mut simulation = Simulation::start(dev.command(&typed));
@@ -174,7 +178,12 @@ fn simulated_agents_join_a_running_dev_are_gone_when_they_leave_and_may_die() {
             .contains("try machine=simulated-7")
     );
 
-    assert_eq!(simulation.end(), Some(0), "{}", simulation.said("stdout"));
+    assert_eq!(
+        simulation.end(),
+        Some(0),
+        "{}",
+        simulation.log_output("stdout")
+    );
     assert_eq!((agents(&dev, "gone"), agents(&dev, "ready")), (50, 1));
     assert!(dev.running("Service/web").unwrap().is_empty());
 

@@ -1,4 +1,4 @@
-//! Declared sources: repositories elsewhere, what they may touch, and what people say over them.
+//! Declared sources: remote repositories, their permissions, and manual overrides.
 
 use std::io::{Read as _, Write as _};
 use std::net::TcpStream;
@@ -466,7 +466,7 @@ fn hold_secret(data_dir: &Path) {
     std::fs::write(credentials.join("hook"), SECRET).unwrap();
 }
 
-/// Tells of a push, as GitLab does.
+/// Sends a push webhook, as GitLab does.
 fn ring(address: &str) {
     let mut stream = TcpStream::connect(address).unwrap();
     let head =
@@ -597,7 +597,7 @@ fn a_webhook_brings_a_signed_commit_and_one_that_is_not_signed_is_held() {
 }
 
 #[test]
-fn what_a_revision_comes_to_ask_for_only_later_needs_approval_and_an_open_window_too() {
+fn later_changes_of_a_revision_need_approval_and_an_open_window_too() {
     let two = Two::new("approve: manual");
     two.cluster.commit("web", &service("web").text("one"));
     two.owner_becomes("dev");
@@ -626,7 +626,7 @@ fn what_a_revision_comes_to_ask_for_only_later_needs_approval_and_an_open_window
 }
 
 #[test]
-fn a_release_that_was_approved_goes_on_while_a_newer_revision_waits_also_after_a_restart() {
+fn an_approved_release_continues_while_a_newer_revision_waits_also_after_a_restart() {
     let mut two = Two::new("approve: manual");
     let web = service("web")
         .instances(0)
@@ -683,7 +683,7 @@ fn a_canary_that_waits_for_a_person_is_not_a_healthy_revision() {
 }
 
 #[test]
-fn more_manifests_than_a_source_may_have_are_told_with_the_limit() {
+fn too_many_manifests_in_a_source_are_reported_with_the_limit() {
     let two = Two::new("");
     for number in 0..33 {
         let comment = format!("# {number}{}\n", " ".repeat(1_000_000));
@@ -699,8 +699,8 @@ fn more_manifests_than_a_source_may_have_are_told_with_the_limit() {
         .dev
         .cli()
         .json(&["plan", there, "--source", "shop"]);
-    for told in [shop, plan.unwrap()] {
-        let errors = told["errors"].to_string();
-        assert!(errors.contains("16777216 bytes"), "{told}");
+    for message in [shop, plan.unwrap()] {
+        let errors = message["errors"].to_string();
+        assert!(errors.contains("16777216 bytes"), "{message}");
     }
 }

@@ -1,4 +1,4 @@
-//! `examples/spark-mini` with real workers, one of which dies with its machine.
+//! `examples/spark-mini` with real workers, one of which fails with its node.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -12,7 +12,7 @@ use crate::cluster::{DEADLINE, text};
 use crate::documents::has_program;
 
 const PROJECT: &str = "examples/spark-mini";
-/// A driver and three workers, each on a machine of its own.
+/// A driver and three workers, each on its own node.
 const MACHINES: usize = 4;
 const MANIFEST: &str = "\
 apiVersion: kelson/v1
@@ -38,7 +38,7 @@ fn numbers(limit: u64) -> impl Iterator<Item = u64> {
     (1..).map(move |n: u64| (n * n).wrapping_mul(0x9e37_79b9_7f4a_7c15).swap_bytes() % limit)
 }
 
-/// Writes text and tags; gives the counts of words, and the odd ones joined with their tags.
+/// Writes text and tags. Returns the counts of words, and the odd ones joined with their tags.
 fn words(folder: &Path) -> (Value, Value) {
     let words: Vec<String> = numbers(300)
         .take(20_000)
@@ -91,7 +91,7 @@ fn centres(folder: &Path) -> [[f64; 2]; 3] {
     centres
 }
 
-/// The processes that have come to a gate of the program, once for each partition.
+/// The processes that have reached a gate of the program, once for each partition.
 fn came_to(folder: &Path, gate: &str) -> Vec<u32> {
     let log = fs::read_to_string(folder.join(gate)).unwrap_or_default();
     log.lines().map(|pid| pid.parse().unwrap()).collect()
@@ -107,12 +107,12 @@ fn completes(members: &Members, name: &str) {
             _ => Look::NotYet(now.to_string()),
         })
     });
-    let said = members.cli().run(&["logs", &format!("{name}.0")]).unwrap();
-    assert_eq!(health.unwrap(), "Healthy", "{said}");
+    let output = members.cli().run(&["logs", &format!("{name}.0")]).unwrap();
+    assert_eq!(health.unwrap(), "Healthy", "{output}");
 }
 
 #[test]
-fn word_count_join_and_k_means_are_right_though_a_machine_dies_under_them() {
+fn word_count_join_and_k_means_are_correct_although_a_node_fails() {
     let component = crate::languages::certified_in_rust(PROJECT);
     if !has_program("python3") {
         kelson_testkit::skip("there is no python3 for the workers");
@@ -134,8 +134,8 @@ fn word_count_join_and_k_means_are_right_though_a_machine_dies_under_them() {
         members.join_agent(&["--cpus", "1"]).unwrap();
     }
     completes(&members, "wordcount");
-    let said = members.cli().ok(&["logs", "wordcount.0"]).unwrap();
-    assert!(said.contains(" different, in "), "{said}");
+    let output = members.cli().ok(&["logs", "wordcount.0"]).unwrap();
+    assert!(output.contains(" different, in "), "{output}");
 
     let ((counts, joined), centres) = (words(folder), centres(folder));
     let manifest = MANIFEST.replace("FOLDER", folder.to_str().unwrap());

@@ -3,7 +3,7 @@
 use std::thread;
 use std::time::{Duration, Instant};
 
-use kelson_testkit::chaos::{Plan, rage};
+use kelson_testkit::chaos::{Plan, run_storm};
 use kelson_testkit::{Look, Members, latency, wait_for};
 
 use crate::cluster::DEADLINE;
@@ -36,7 +36,12 @@ fn distant() -> Members {
 /// Alternates between writes and idle periods, in which only heartbeats sustain the leader.
 fn assert_no_election(members: &Members, length: Duration) {
     let elections = || -> usize {
-        let won = |member| members.said(member).matches("this member leads").count();
+        let won = |member| {
+            members
+                .log_output(member)
+                .matches("this member leads")
+                .count()
+        };
         (0..3).map(won).sum()
     };
     let write = || {
@@ -93,7 +98,7 @@ fn for_twenty_minutes_chaos_with_latency_loses_and_duplicates_nothing() {
         agents: 3,
         is_wan: true,
     };
-    let report = rage(plan, &folder, |line| eprintln!("{line}")).unwrap();
+    let report = run_storm(plan, &folder, |line| eprintln!("{line}")).unwrap();
     eprintln!("{report:?}");
     assert!(report.calls.judged.answered > 500 && report.starts > 20);
     std::fs::remove_dir_all(folder).unwrap();

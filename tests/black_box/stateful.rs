@@ -1,5 +1,5 @@
 //! `kind: Stateful`: its scenarios and its certificate, a plan of many phases, and the examples
-//! with unmodified servers under the loss of a machine.
+//! with unmodified servers under the loss of a node.
 
 use std::io::{BufRead as _, BufReader, Write as _};
 use std::net::TcpStream;
@@ -16,9 +16,9 @@ use serde_json::{Value, json};
 use crate::cluster::{DEADLINE, text};
 use crate::frameworks::component;
 
-/// Writes that are acknowledged before the machine goes, at least.
+/// The minimum of writes that are acknowledged before the node fails.
 const WRITES: u64 = 50;
-/// Between two looks at what takes half a minute.
+/// The polling interval for a step that takes half a minute.
 const PAUSE: Duration = Duration::from_millis(500);
 
 #[test]
@@ -41,16 +41,16 @@ fn the_scheduler_passes_its_scenarios_and_is_certified_for_production() {
             .env("XDG_CACHE_HOME", home.path())
             .output()
             .unwrap();
-        let said = [output.stdout, output.stderr].concat();
+        let printed = [output.stdout, output.stderr].concat();
         assert!(
             output.status.success(),
             "{}",
-            String::from_utf8_lossy(&said)
+            String::from_utf8_lossy(&printed)
         );
     }
 }
 
-/// One of the examples on three machines.
+/// One of the examples on three nodes.
 struct Example {
     name: &'static str,
     members: Members,
@@ -83,7 +83,7 @@ impl Example {
         }
     }
 
-    /// A primary and a follower, of the programs of a package, which stand in `programs` there.
+    /// A primary and a follower, from the programs that a package has in `programs`.
     fn deploy(name: &'static str, package: &Package, programs: &str) -> Self {
         let (path, libraries) = (package.file(programs), package.library_path());
         let path = path.display();
@@ -98,9 +98,9 @@ impl Example {
         let object = format!("Stateful/{}", self.name);
         wait_for(&format!("{begins} … {ends}"), DEADLINE, || {
             let now = self.cli.status()?;
-            let said = status::object(&now, &object).map_or("", |it| text(it, "/message"));
-            ensure!(!said.contains("times in a row"), "{said}");
-            if said.starts_with(begins) && said.ends_with(ends) {
+            let reported = status::object(&now, &object).map_or("", |it| text(it, "/message"));
+            ensure!(!reported.contains("times in a row"), "{reported}");
+            if reported.starts_with(begins) && reported.ends_with(ends) {
                 return Ok(Look::Found(()));
             }
             std::thread::sleep(PAUSE);
@@ -110,9 +110,15 @@ impl Example {
         .unwrap();
     }
 
-    fn ask(&self, how: &str, verb: &str, mut arguments: Value) -> Value {
+    fn ask(&self, how: &str, subcommand: &str, mut arguments: Value) -> Value {
         arguments["name"] = self.name.into();
-        let words = ["framework", how, "stateful", verb, &arguments.to_string()];
+        let words = [
+            "framework",
+            how,
+            "stateful",
+            subcommand,
+            &arguments.to_string(),
+        ];
         self.cli.json(&words).unwrap()
     }
 
@@ -127,7 +133,7 @@ impl Example {
         text(endpoints.next().unwrap(), "").to_owned()
     }
 
-    /// The id of the agent that a member is on, and its number among the machines.
+    /// The ID of the agent that a member is on, and its index among the nodes.
     fn machine_of(&self, ordinal: usize) -> (String, usize) {
         let server = &self.member(ordinal)["tasks"]["server"];
         let tasks = self.cli.tasks().unwrap();
@@ -139,9 +145,8 @@ impl Example {
         (text(agent, "").to_owned(), number)
     }
 
-    /// Writes 1, 2, 3 and so on until that fails, and has the primary's machine die meanwhile, with
-    /// all that runs there. Gives the last number that was acknowledged, once a follower has taken
-    /// over.
+    /// Writes 1, 2, 3 and so on until that fails, and meanwhile kills the primary's node with all
+    /// its tasks. Returns the last acknowledged number, once a follower has taken over.
     fn lose_primary(&mut self, mut write: impl FnMut(u64) -> Result<()> + Send) -> u64 {
         let (_, machine) = self.machine_of(0);
         let folder = self.members.agent_dir(machine).unwrap().to_owned();
@@ -150,9 +155,9 @@ impl Example {
             let writer = scope.spawn(|| -> Result<()> {
                 (1..).try_for_each(|it| write(it).map(|()| last.store(it, Ordering::SeqCst)))
             });
-            let is_under_way = || last.load(Ordering::SeqCst) >= WRITES || writer.is_finished();
+            let is_in_progress = || last.load(Ordering::SeqCst) >= WRITES || writer.is_finished();
             let waited = wait_for("it writes", DEADLINE, || {
-                Ok(match is_under_way() {
+                Ok(match is_in_progress() {
                     true => Look::Found(()),
                     false => Look::NotYet(String::new()),
                 })
@@ -179,7 +184,7 @@ impl Example {
         last.into_inner()
     }
 
-    /// Gives up the machine of the first member and its data; it begins again on the third.
+    /// Abandons the node of the first member and its data; the member starts again on the third.
     fn replace_first(&self) {
         let (agent, _) = self.machine_of(0);
         self.cli.ok(&["agents", "gone", &agent, "--yes"]).unwrap();
@@ -205,8 +210,8 @@ fn phases_start_members_in_order_with_their_peers_and_formatted_volumes() {
     example.wait_until("8 of 8 members", "are ready");
     let logs = [0, 1, 2].map(|it| example.address(it)).join(",");
     let [first, second] = [3, 4].map(|it| example.address(it));
-    let said = std::fs::read_to_string(file.path()).unwrap();
-    let mut lines: Vec<&str> = said.lines().collect();
+    let output = std::fs::read_to_string(file.path()).unwrap();
+    let mut lines: Vec<&str> = output.lines().collect();
     // The first phase and the last are parallel.
     lines[..3].sort_unstable();
     lines[10..].sort_unstable();

@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 
-use kelson_testkit::chaos::{Plan, rage};
+use kelson_testkit::chaos::{Plan, run_storm};
 
 #[test]
-fn whatever_goes_wrong_nothing_answered_is_lost_and_all_becomes_as_git_says() {
+fn under_random_faults_no_acknowledged_write_is_lost_and_the_cluster_converges_to_git() {
     let folder = tempfile::tempdir().unwrap();
     let plan = Plan {
         seed: 1,
@@ -14,7 +14,7 @@ fn whatever_goes_wrong_nothing_answered_is_lost_and_all_becomes_as_git_says() {
         agents: 2,
         is_wan: false,
     };
-    let report = rage(plan, folder.path(), |line| eprintln!("{line}")).unwrap();
+    let report = run_storm(plan, folder.path(), |line| eprintln!("{line}")).unwrap();
     assert!(report.calls.judged.answered > 100, "{report:?}");
     for (fault, why) in &report.impossible {
         kelson_testkit::skip(format!("the fault {fault} was not injected: {why}"));

@@ -1,4 +1,4 @@
-//! `examples/streaming`: one commit runs on two clusters with different machines and zones.
+//! `examples/streaming`: one commit runs on two clusters with different nodes and zones.
 
 use std::collections::BTreeSet;
 use std::os::unix::fs::PermissionsExt as _;

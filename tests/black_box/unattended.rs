@@ -1,4 +1,4 @@
-//! What sources and environments do while nobody asks: fetch, tell and promote.
+//! What sources and environments do automatically: fetch, notify and promote.
 
 use std::fs;
 use std::io::{ErrorKind, Read as _};
@@ -16,7 +16,7 @@ fn manifest(kind: &str, name: &str, spec: &str) -> String {
 }
 
 /// Waits until a source has applied a revision, and that has this health.
-fn comes_to(cluster: &Cluster, source: &str, revision: &str, health: &str) {
+fn wait_for_revision(cluster: &Cluster, source: &str, revision: &str, health: &str) {
     let is_so = |status: &Value| {
         let mut sources = status["sources"].as_array().into_iter().flatten();
         sources
@@ -43,7 +43,8 @@ fn is_held_in_staging(cluster: &Cluster, revision: &str) {
 }
 
 #[test]
-fn a_source_is_fetched_at_its_interval_and_its_receiver_told_while_the_server_of_another_hangs() {
+fn a_source_is_fetched_at_its_interval_and_its_receiver_notified_while_the_server_of_another_hangs()
+{
     let cluster = Cluster::empty();
     let declare = |name: &str, spec: &str| {
         let source = manifest("Source", name, spec);
@@ -66,7 +67,7 @@ fn a_source_is_fetched_at_its_interval_and_its_receiver_told_while_the_server_of
         "shop",
         &format!("git: {{url: '{url}', interval: 200ms}}, {notify}"),
     );
-    comes_to(&cluster, "Source/shop", &first, "Healthy");
+    wait_for_revision(&cluster, "Source/shop", &first, "Healthy");
 
     let server = TcpListener::bind("127.0.0.1:0").unwrap();
     server.set_nonblocking(true).unwrap();
@@ -83,7 +84,7 @@ fn a_source_is_fetched_at_its_interval_and_its_receiver_told_while_the_server_of
     };
     let mut asking = wait_for("the silent server is asked", DEADLINE, is_asked).unwrap();
     let second = push("two");
-    comes_to(&cluster, "Source/shop", &second, "Healthy");
+    wait_for_revision(&cluster, "Source/shop", &second, "Healthy");
     asking.set_nonblocking(true).unwrap();
     let end = asking.read_to_end(&mut Vec::new()).map_err(|it| it.kind());
     assert_eq!(
@@ -93,7 +94,7 @@ fn a_source_is_fetched_at_its_interval_and_its_receiver_told_while_the_server_of
     );
 
     let wanted = [first, second].map(|revision| format!("{revision} is healthy"));
-    let is_told = || {
+    let is_reported = || {
         let heard = fs::read_to_string(chat.join("heard")).unwrap_or_default();
         let all = serde_json::Deserializer::from_str(&heard).into_iter::<Value>();
         let texts = all
@@ -109,7 +110,7 @@ fn a_source_is_fetched_at_its_interval_and_its_receiver_told_while_the_server_of
     wait_for(
         "the receiver has what it wants, and no more",
         DEADLINE,
-        is_told,
+        is_reported,
     )
     .unwrap();
 }
@@ -138,19 +139,19 @@ fn only_a_healthy_revision_is_promoted_by_itself_after_its_soak_or_by_a_tag() {
     let tagged = || [repo, &origin].map(|it| it.resolve("refs/tags/live").unwrap());
 
     let good = commit(service("web").instances(0));
-    comes_to(&cluster, "Environment/prod", &good, "Healthy");
+    wait_for_revision(&cluster, "Environment/prod", &good, "Healthy");
     clone.ok(&tag).unwrap();
     assert_eq!(tagged(), [good.as_str(); 2]);
 
     // It takes longer to fail than to soak.
     let bad = commit(service("web").args(["--unhealthy"]).progress_deadline("2s"));
-    comes_to(&cluster, "Environment/staging", &bad, "Degraded");
+    wait_for_revision(&cluster, "Environment/staging", &bad, "Degraded");
     let refused = clone.run(&tag).unwrap();
     assert_eq!(refused.code, Some(5), "{refused}");
     assert_eq!(tagged(), [good.as_str(); 2]);
 
     let mended = commit(service("web").instances(0).text("mended"));
-    comes_to(&cluster, "Environment/prod", &mended, "Healthy");
+    wait_for_revision(&cluster, "Environment/prod", &mended, "Healthy");
     let history = clone
         .ok(&["history", "--env", "prod", "-o", "json"])
         .unwrap();
@@ -161,10 +162,10 @@ fn only_a_healthy_revision_is_promoted_by_itself_after_its_soak_or_by_a_tag() {
     clone.ok(&tag).unwrap();
     assert_eq!(tagged(), [mended.as_str(); 2]);
 
-    // What staging is taken back to, or what is mended there by hand, is not on trial.
+    // A rollback or a manual fix of staging does not soak.
     let ok = |line: &str| clone.ok(&line.split(' ').collect::<Vec<_>>()).unwrap();
     ok(&format!("pin {good} --env staging --reason bisecting"));
-    comes_to(&cluster, "Environment/staging", &good, "Healthy");
+    wait_for_revision(&cluster, "Environment/staging", &good, "Healthy");
     assert!(ok("why Environment/prod").contains("is pinned to"));
     let refused = clone.run(&tag).unwrap();
     assert!(refused.stderr.contains("is pinned to"), "{refused}");
@@ -172,29 +173,29 @@ fn only_a_healthy_revision_is_promoted_by_itself_after_its_soak_or_by_a_tag() {
     assert_eq!(tagged(), [mended.as_str(); 2]);
     ok("wait Environment/staging");
     ok("unpin --env staging --anyway");
-    comes_to(&cluster, "Environment/staging", &mended, "Healthy");
+    wait_for_revision(&cluster, "Environment/staging", &mended, "Healthy");
 
     // Nor is a commit of no branch, at which it is left when its pin goes.
     let tree = format!("{good}^{{tree}}");
     let foreign = ["commit-tree", &tree, "-p", "HEAD", "-m", "foreign"];
     let foreign = repo.git(&foreign).unwrap().trim().to_owned();
     ok(&format!("pin {foreign} --env staging --reason trying"));
-    comes_to(&cluster, "Environment/staging", &foreign, "Healthy");
+    wait_for_revision(&cluster, "Environment/staging", &foreign, "Healthy");
     ok("unpin --env staging --anyway");
     is_held_in_staging(&cluster, &mended);
     assert!(ok("why Environment/prod").contains("nothing is promoted while"));
     let refused = clone.run(&["promote", "prod"]).unwrap();
     assert_eq!(refused.code, Some(5), "{refused}");
     ok(&format!("confirm {mended} --env staging"));
-    comes_to(&cluster, "Environment/staging", &mended, "Healthy");
+    wait_for_revision(&cluster, "Environment/staging", &mended, "Healthy");
     let promotions = ok("history --env prod -o json")
         .matches("overridden")
         .count();
     assert_eq!(promotions, 2);
     let history = ok("history -n prod -o json");
-    for (source, is_told) in [("Environment/prod", true), ("Environment/staging", false)] {
+    for (source, is_reported) in [("Environment/prod", true), ("Environment/staging", false)] {
         let is_there = history.contains(&format!("\"{source}\""));
-        assert_eq!(is_there, is_told, "{history}");
+        assert_eq!(is_there, is_reported, "{history}");
     }
     for line in ["suspend web --env prod --reason x", "resume web --env prod"] {
         assert!(ok(line).contains("only after `kelson promote`"), "{line}");
@@ -212,13 +213,13 @@ fn only_a_healthy_revision_is_promoted_by_itself_after_its_soak_or_by_a_tag() {
     wait_for("staging is held", DEADLINE, is_held).unwrap();
     assert!(!ok("get web -n staging -o json").contains("frozen"));
     ok("unpin --source dev");
-    comes_to(&cluster, "Environment/prod", &frozen, "Healthy");
+    wait_for_revision(&cluster, "Environment/prod", &frozen, "Healthy");
     let reporting = service("web")
         .instances(0)
         .text("reports")
         .lifecycle("drift: report");
     let reported = commit(reporting);
-    comes_to(&cluster, "Environment/prod", &reported, "Healthy");
+    wait_for_revision(&cluster, "Environment/prod", &reported, "Healthy");
     ok("set web -n staging spec.stop.grace=7s");
     let refused = || {
         let promoted = clone.run(&["promote", "prod"])?;
@@ -247,8 +248,8 @@ fn only_a_healthy_revision_is_promoted_by_itself_after_its_soak_or_by_a_tag() {
     repo.rewind(&mended).unwrap();
     is_held_in_staging(&cluster, &mended);
     ok(&format!("confirm {mended} --env staging"));
-    comes_to(&cluster, "Environment/staging", &mended, "Healthy");
-    let is_told = || {
+    wait_for_revision(&cluster, "Environment/staging", &mended, "Healthy");
+    let is_reported = || {
         let why = ok("why Environment/prod");
         Ok(if why.contains("is older than") {
             Look::Found(())
@@ -256,17 +257,17 @@ fn only_a_healthy_revision_is_promoted_by_itself_after_its_soak_or_by_a_tag() {
             Look::NotYet(why)
         })
     };
-    wait_for("no promotion is announced", DEADLINE, is_told).unwrap();
+    wait_for("no promotion is announced", DEADLINE, is_reported).unwrap();
     let status = ok("status -n prod");
     assert_eq!(status.matches("is older than").count(), 1, "{status}");
-    comes_to(&cluster, "Environment/prod", &reported, "Healthy");
+    wait_for_revision(&cluster, "Environment/prod", &reported, "Healthy");
     ok("promote prod");
-    comes_to(&cluster, "Environment/prod", &mended, "Healthy");
+    wait_for_revision(&cluster, "Environment/prod", &mended, "Healthy");
     a_plan_goes_by_the_declarations_of_its_files(repo, &clone);
 }
 
 fn a_plan_goes_by_the_declarations_of_its_files(repo: &TestRepo, clone: &Cli) {
-    let says = |words: &[&str], parts: &[&str]| {
+    let reports = |words: &[&str], parts: &[&str]| {
         let plan = clone.ok(words).unwrap();
         assert!(parts.iter().all(|part| plan.contains(part)), "{plan}");
     };
@@ -281,14 +282,14 @@ fn a_plan_goes_by_the_declarations_of_its_files(repo: &TestRepo, clone: &Cli) {
         manifest("Service", "other", "run: {command: a}"),
     );
     let deleted = ["- Service staging/web", "- Service prod/web"];
-    says(&["plan"], &deleted);
-    says(&["plan", "-o", "markdown"], &deleted);
+    reports(&["plan"], &deleted);
+    reports(&["plan", "-o", "markdown"], &deleted);
     write("base/web", web);
     let removes = "it removes Service prod/web";
     prod("staging");
-    says(&["plan"], &[removes]);
+    reports(&["plan"], &[removes]);
     let parts = [removes, "- Service prod/web", "only when it is promoted"];
-    says(&["plan", "--env", "prod"], &parts);
+    reports(&["plan", "--env", "prod"], &parts);
 
     // What is promoted does not have a new overlay.
     write(
@@ -296,8 +297,8 @@ fn a_plan_goes_by_the_declarations_of_its_files(repo: &TestRepo, clone: &Cli) {
         manifest("Overlay", "qa", "bases: [base], namespace: qa"),
     );
     prod("qa");
-    says(&["plan", "--env", "prod"], &["there is no Overlay qa"]);
+    reports(&["plan", "--env", "prod"], &["there is no Overlay qa"]);
     write("env-qa", manifest("Environment", "qa", "overlay: qa"));
-    says(&["plan", "--env", "qa"], &["+ Service qa/web"]);
-    says(&["plan"], &["Environment/qa:", "+ Service qa/web"]);
+    reports(&["plan", "--env", "qa"], &["+ Service qa/web"]);
+    reports(&["plan"], &["Environment/qa:", "+ Service qa/web"]);
 }

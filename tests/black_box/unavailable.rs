@@ -6,7 +6,7 @@ use std::net::TcpListener;
 
 use kelson_testkit::Cli;
 
-use crate::founded::{Member, found};
+use crate::bootstrap::{Member, init_cluster};
 
 /// Drops each connection after one read of `length` bytes. Unread bytes make the close a reset.
 fn dropping(length: usize) -> String {
@@ -24,7 +24,7 @@ fn dropping(length: usize) -> String {
 fn an_interrupted_handshake_has_the_exit_code_of_a_refused_connection() {
     let folder = tempfile::tempdir().unwrap();
     let cli = Cli::new(env!("CARGO_BIN_EXE_kelson"), None, folder.path());
-    let data_dir = found(&cli, folder.path());
+    let data_dir = init_cluster(&cli, folder.path());
     let member = Member::run(&cli, &data_dir);
     let run = |line: String| cli.run(&line.split(' ').collect::<Vec<_>>()).unwrap();
     let admin = "--credentials one/admin.credentials";

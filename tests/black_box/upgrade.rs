@@ -1,6 +1,5 @@
-//! The program of a running cluster is replaced, one process after the other, by one that is a
-//! version newer: it has one more command, one more field in entries, snapshots, sessions and
-//! answers.
+//! The binary of a running cluster is replaced, one process after the other, by the next version:
+//! it has one more command, and one more field in entries, snapshots, sessions and responses.
 
 use std::path::Path;
 
@@ -41,14 +40,14 @@ fn restart(members: &mut Members, member: usize) {
     members.settle().unwrap();
 }
 
-/// Asks a newer member for what only that version has; gives the code of its refusal.
+/// Asks a newer member for a feature of only that version, and returns the code of its refusal.
 pub(crate) fn note(members: &Members, member: usize, sentence: &str) -> Option<String> {
     let client = http::Client::with_credentials(&members.credentials()).unwrap();
     let url = format!("https://{}/v1/notes", members.address(member).unwrap());
     let answer = client.post(&url, sentence, DEADLINE).unwrap();
-    let said: Value = serde_json::from_str(&answer.body).unwrap();
+    let reported: Value = serde_json::from_str(&answer.body).unwrap();
     let is_kept = answer.status == 200;
-    (!is_kept).then(|| text(&said, "/error/code").to_owned())
+    (!is_kept).then(|| text(&reported, "/error/code").to_owned())
 }
 
 /// The note that was kept, as the audit has it: its newest rows, or those after an entry.
@@ -60,7 +59,7 @@ fn kept(cli: &Cli, after: &[&str]) -> Value {
     row.unwrap_or_else(|| panic!("{audit}")).clone()
 }
 
-/// What a program says of a file that a cluster was saved to.
+/// What a binary reports about a snapshot file.
 fn inspect(cli: &Cli, file: &Path) -> (Option<i32>, String) {
     let seen = cli.run(&["snapshot", "inspect", file.to_str().unwrap()]);
     let seen = seen.unwrap();
@@ -97,7 +96,7 @@ fn the_members_and_an_agent_are_upgraded_one_by_one_and_nothing_is_lost_or_new_t
     members.install(&new);
     for upgraded in 0..2 {
         restart(&mut members, upgraded);
-        // Either version leads, and whoever is asked takes nothing that the others do not know.
+        // Either version leads, and no member accepts what the others do not support.
         for leader in [2, upgraded] {
             members.lead(leader).unwrap();
             let refused = note(&members, upgraded, "too early");
@@ -126,7 +125,7 @@ fn the_members_and_an_agent_are_upgraded_one_by_one_and_nothing_is_lost_or_new_t
     assert_eq!(text(&row, "/about"), "in time");
     assert!(text(&row, "/from").ends_with("at mbr_2"), "{row}");
 
-    // The agent is a version behind, and does what it is told; then it is replaced as well.
+    // The agent is a version behind, and carries out its orders; then it is replaced as well.
     cli.ok(&["set", "Service/web", "-n", "shop", "spec.instances=2"])
         .unwrap();
     let before: Vec<u32> = running(&cli, 2).iter().map(pid).collect();
@@ -147,20 +146,20 @@ fn the_members_and_an_agent_are_upgraded_one_by_one_and_nothing_is_lost_or_new_t
     assert_eq!(after, before);
     assert!(after.iter().all(|pid| is_alive(*pid)));
 
-    // The way back is closed: for a file, and for a member.
+    // A rollback is no longer possible: for a file, or for a member.
     cli.ok(&save).unwrap();
-    let (code, said) = inspect(&cli, &saved);
-    assert_eq!(code, Some(5), "{said}");
-    assert!(said.contains(Code::BinaryTooOld.id()), "{said}");
+    let (code, reported) = inspect(&cli, &saved);
+    assert_eq!(code, Some(5), "{reported}");
+    assert!(reported.contains(Code::BinaryTooOld.id()), "{reported}");
     assert_eq!(inspect(&members.cli(), &saved).0, Some(0));
     members.signal(0, Signal::TERM).unwrap();
     members.wait_ended(0).unwrap();
     members.install(&old);
     members.run_with(0, &[]).unwrap();
     let ended = members.wait_ended(0).unwrap();
-    let said = members.said(0);
-    assert_eq!(ended.code(), Some(5), "{said}");
-    assert!(said.contains(Code::BinaryTooOld.id()), "{said}");
+    let reported = members.log_output(0);
+    assert_eq!(ended.code(), Some(5), "{reported}");
+    assert!(reported.contains(Code::BinaryTooOld.id()), "{reported}");
     members.install(&new);
     members.run(0).unwrap();
     members.settle().unwrap();

@@ -116,16 +116,16 @@ fn a_renamed_service_runs_on_and_its_next_task_has_the_same_volume() {
     cluster.wait_starts(2);
 
     let history = |name: &str| cluster.dev.run(&["history", name, "-n", "shop"]).unwrap();
-    let told = history("store");
+    let output = history("store");
     for part in ["shop/db created", "shop/store renamed"] {
-        assert!(told.stdout.contains(part), "{told}");
+        assert!(output.stdout.contains(part), "{output}");
     }
     let repo = &cluster.repo;
     let again = "name: ledger, lifecycle: {movedFrom: {name: store}},";
     let commit = repo.commit_edit("kelson/db.yaml", renamed, again, "store is called ledger");
     cluster.dev.settle(&commit.unwrap()).unwrap();
-    let told = history("ledger");
+    let output = history("ledger");
     for part in ["shop/db created", "shop/store renamed"] {
-        assert!(told.stdout.contains(part), "{told}");
+        assert!(output.stdout.contains(part), "{output}");
     }
 }

@@ -28,7 +28,11 @@ fn a_rolling_upgrade_that_skips_a_release_is_refused_and_a_stopped_cluster_start
     stop(&mut members, 0)?;
     members.run_with(0, &[])?;
     assert_eq!(members.wait_ended(0)?.code(), Some(5));
-    assert!(members.said(0).contains(STEP), "{}", members.said(0));
+    assert!(
+        members.log_output(0).contains(STEP),
+        "{}",
+        members.log_output(0)
+    );
 
     stop(&mut members, 1)?;
     stop(&mut members, 2)?;

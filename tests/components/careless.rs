@@ -48,7 +48,7 @@ impl Spec for Careless {
     }
 
     /// Keeps the numbers of the messages. A body can ask for a failure, until it is `fixed`.
-    fn hear(workload: u64, turn: &mut Turn<'_>, said: &[Message]) {
+    fn hear(workload: u64, turn: &mut Turn<'_>, messages: &[Message]) {
         let is_fixed = turn
             .read
             .config()
@@ -56,7 +56,7 @@ impl Spec for Careless {
             .is_some_and(|it| it == "fixed");
         let heard = turn.read.kept(workload, "heard").ok().flatten();
         let mut heard: Vec<u64> = heard.unwrap_or_default();
-        for message in said {
+        for message in messages {
             match message.body.as_str().filter(|_| !is_fixed) {
                 Some("trap") => std::process::abort(),
                 Some("loop") => loop {
@@ -93,7 +93,7 @@ impl Spec for Careless {
             task.is_agent_lost || task.deadline.is_some() || cluster.is_draining(task.agent)
         };
         let refused = Vec::from_iter(work.turn.refusals().iter().map(|it| it.wish));
-        let is_refused = |wish| refused.contains(&wish);
+        let is_refused = |request| refused.contains(&request);
         let mut slots = Slots::count(20);
         let config = work.turn.read.config();
         match config.get("fails").and_then(|it| it.as_str()).unwrap_or("") {

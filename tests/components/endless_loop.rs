@@ -1,4 +1,4 @@
-//! Turns for ever: its fuel must end it.
+//! Loops forever, until its fuel runs out.
 //!
 //! It behaves until the seat has a workload, so that it loads and describes itself.
 

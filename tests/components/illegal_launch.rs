@@ -1,4 +1,4 @@
-//! Launches from an offer that nobody has made: the whole turn must be void.
+//! Launches from an offer that was never made: the whole turn must abort.
 //!
 //! It behaves until the seat has a workload, so that it loads and describes itself.
 

@@ -1,4 +1,4 @@
-//! Ends and forgets the tasks with the first thousand numbers, whoever owns them: each must be
+//! Stops and forgets the tasks with the first thousand IDs, whatever their owner: each must be
 //! refused.
 //!
 //! It behaves until the seat has a workload, so that it loads and describes itself.

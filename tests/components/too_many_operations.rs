@@ -1,8 +1,8 @@
-//! Asks for a hundred thousand operations, and never looks at what a turn may say.
+//! Requests a hundred thousand operations, and ignores the limits of a turn.
 //!
-//! It behaves until the seat has a workload, so that it loads and describes itself. Where a
-//! specification has a number `says`, it says a status of that many bytes about each of its
-//! workloads instead, in every turn again.
+//! It behaves until the seat has a workload, so that it loads and describes itself. If a
+//! specification has a number `says`, it instead sets a status of that many bytes on each of its
+//! workloads, in every turn.
 
 use kelson_sdk::serde_json::{Value, json};
 use kelson_sdk::{Cluster, Description, Health, Kind, Rollout, Scheduler, Status, Turn};
@@ -36,13 +36,13 @@ impl Scheduler for TooManyOperations {
         let Some(workload) = cluster.workloads().next() else {
             return Ok(());
         };
-        let mut has_said = false;
+        let mut has_reported = false;
         for row in cluster.workloads() {
             let spec = turn.read.spec(row.id, row.generation).unwrap_or_default();
             let Some(bytes) = spec.get("says").and_then(Value::as_u64) else {
                 continue;
             };
-            has_said = true;
+            has_reported = true;
             turn.set_status(
                 row.id,
                 Status {
@@ -54,7 +54,7 @@ impl Scheduler for TooManyOperations {
                 },
             );
         }
-        if has_said {
+        if has_reported {
             return Ok(());
         }
         for task in 1..=100_000 {

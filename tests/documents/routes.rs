@@ -164,7 +164,7 @@ fn definition(name: &str, schema: &Value) -> String {
 }
 
 #[test]
-fn the_reference_of_routes_is_what_the_openapi_document_says() {
+fn the_route_reference_matches_the_openapi_document() {
     let document: Value = serde_json::from_str(&read("docs/reference/openapi.json")).unwrap();
     let source = read(ACCESS_TABLE);
     let (_, table) = source.split_once("const ROUTES").unwrap();

@@ -244,7 +244,7 @@ impl Drill {
         if let Some(agent) = self.drained.take() {
             eventually("the drain ends", || cli.ok(&["agents", "resume", &agent]))?;
         }
-        // Kelson cannot tell these faults from a bad release.
+        // Kelson cannot distinguish these faults from a bad release.
         let may_roll_back = episode
             .iter()
             .any(|it| matches!(it, Fault::WebCrash | Fault::FrozenProcess));

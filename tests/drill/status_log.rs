@@ -1,4 +1,4 @@
-//! Records what `kelson status` tells an operator about the application.
+//! Records what `kelson status` reports about the application.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};

@@ -1,4 +1,4 @@
-//! The task machine, from outside.
+//! Tests the task state machine through its public API.
 #![expect(clippy::unwrap_used, reason = "tests")]
 
 #[path = "task/hooks.rs"]
@@ -63,7 +63,7 @@ fn running(settings: TaskSettings) -> Task {
     task
 }
 
-fn told(effects: &[Effect]) -> Option<TaskStatus> {
+fn sent(effects: &[Effect]) -> Option<TaskStatus> {
     effects.iter().find_map(|effect| match effect {
         Effect::EmitStatus(report) => Some(report.status.clone()),
         _ => None,
@@ -124,7 +124,7 @@ fn a_stop_signals_once_then_kills_after_the_grace_and_again_until_it_is_gone() {
         ],
         "what is noted first is not done twice"
     );
-    assert_eq!(told(&effects).unwrap().state, TaskState::Stopping);
+    assert_eq!(sent(&effects).unwrap().state, TaskState::Stopping);
     assert!(
         task.apply(BootTime(20), stop()).is_empty(),
         "a second stop is no second signal"
@@ -133,7 +133,7 @@ fn a_stop_signals_once_then_kills_after_the_grace_and_again_until_it_is_gone() {
     assert!(task.apply(BootTime(1009), Input::Tick).is_empty());
     assert_eq!(task.apply(BootTime(1010), Input::Tick), [Effect::KillAll]);
     assert_eq!(task.apply(BootTime(3010), Input::Tick), [Effect::KillAll]);
-    let status = told(&task.apply(BootTime(3020), exited(0))).unwrap();
+    let status = sent(&task.apply(BootTime(3020), exited(0))).unwrap();
     assert_eq!(
         status.state,
         TaskState::Killed,
@@ -151,7 +151,7 @@ fn the_exit_message_spells_out_the_stop_reason() {
         let mut task = running(settings());
         let reason = reason.to_owned();
         task.apply(BootTime(10), Input::Stop { reason });
-        let status = told(&task.apply(BootTime(20), exited(0))).unwrap();
+        let status = sent(&task.apply(BootTime(20), exited(0))).unwrap();
         let message = status.exit.unwrap().reason;
         assert!(message.ends_with(text), "{message}");
     }
@@ -163,7 +163,7 @@ fn a_stop_before_the_start_starts_nothing() {
     assert!(task.apply(BootTime(1), stop()).is_empty());
     let effects = task.apply(BootTime(2), Input::Prepared);
     assert!(!effects.contains(&Effect::StartShim));
-    assert_eq!(told(&effects).unwrap().state, TaskState::Killed);
+    assert_eq!(sent(&effects).unwrap().state, TaskState::Killed);
 }
 
 #[test]
@@ -179,9 +179,9 @@ fn a_stop_while_it_starts_is_carried_out_when_it_has_started() {
 }
 
 #[test]
-fn the_word_of_the_end_tells_causes_apart() {
+fn the_exit_reason_distinguishes_causes() {
     let end = |ending: ProcessExit| {
-        let status = told(&running(settings()).apply(BootTime(5), Input::Exited(ending))).unwrap();
+        let status = sent(&running(settings()).apply(BootTime(5), Input::Exited(ending))).unwrap();
         (status.state, status.exit.unwrap().reason)
     };
     let killed = ProcessExit {
@@ -225,15 +225,15 @@ fn the_word_of_the_end_tells_causes_apart() {
 #[test]
 fn a_dead_supervisor_means_lost_and_why() {
     let mut task = running(settings());
-    let status = told(&task.apply(BootTime(5), died())).unwrap();
+    let status = sent(&task.apply(BootTime(5), died())).unwrap();
     assert_eq!(status.state, TaskState::Lost);
     assert_eq!(status.exit.unwrap().cause, Some(ExitCause::ShimDied));
 }
 
 #[test]
-fn what_ends_with_its_agent_says_so_also_to_the_next_one() {
+fn a_task_stopped_with_its_agent_reports_that_also_to_the_next_agent() {
     let cause_of = |effects: &[Effect]| {
-        let status = told(effects).unwrap();
+        let status = sent(effects).unwrap();
         (status.state, status.exit.unwrap().cause)
     };
     let ended = (TaskState::Killed, Some(ExitCause::AgentEnds));
@@ -260,7 +260,7 @@ fn what_ends_with_its_agent_says_so_also_to_the_next_one() {
 }
 
 #[test]
-fn what_was_fenced_says_so_unless_it_had_been_asked_to_end() {
+fn a_fenced_task_is_reported_as_fenced_unless_it_was_already_stopping() {
     let fenced = ProcessExit {
         signal: Some(15),
         by_agent: true,
@@ -268,7 +268,7 @@ fn what_was_fenced_says_so_unless_it_had_been_asked_to_end() {
         ..ProcessExit::default()
     };
     let end = |mut task: Task| {
-        let status = told(&task.apply(BootTime(20), Input::Exited(fenced.clone()))).unwrap();
+        let status = sent(&task.apply(BootTime(20), Input::Exited(fenced.clone()))).unwrap();
         assert_eq!(status.state, TaskState::Killed);
         let exit = status.exit.unwrap();
         (exit.cause, exit.reason.contains("fenced"))
@@ -280,7 +280,7 @@ fn what_was_fenced_says_so_unless_it_had_been_asked_to_end() {
 }
 
 #[test]
-fn what_was_fenced_before_it_started_has_not_failed() {
+fn a_task_fenced_before_its_start_has_not_failed() {
     let (mut task, _) = Task::new(TaskId(1), settings());
     task.apply(BootTime(1), Input::Prepared);
     task.apply(BootTime(1), Input::ShimSpawned);
@@ -289,7 +289,7 @@ fn what_was_fenced_before_it_started_has_not_failed() {
         is_fenced: true,
         ..ProcessExit::default()
     });
-    let status = told(&task.apply(BootTime(2), refused)).unwrap();
+    let status = sent(&task.apply(BootTime(2), refused)).unwrap();
     let exit = status.exit.unwrap();
     assert_eq!(
         (status.state, exit.cause, exit.has_run()),
@@ -299,11 +299,11 @@ fn what_was_fenced_before_it_started_has_not_failed() {
 }
 
 #[test]
-fn what_outlives_an_agent_that_was_to_end_goes_on_with_the_next_one() {
+fn a_task_that_outlives_a_stopping_agent_continues_under_the_next_one() {
     let mut task = running(settings());
     let note = noted(&task.apply(BootTime(10), Input::AgentShutdown));
     let (mut next, effects) = adopt(settings(), note.clone(), 1_000_000);
-    assert_eq!(told(&effects).unwrap().state, TaskState::Running);
+    assert_eq!(sent(&effects).unwrap().state, TaskState::Running);
     let later = next.apply(BootTime(2_000_000), Input::Tick);
     assert!(!later.contains(&Effect::KillAll));
     // Long after it was asked it ends by itself.
@@ -312,27 +312,27 @@ fn what_outlives_an_agent_that_was_to_end_goes_on_with_the_next_one() {
         by_agent: true,
         ..ProcessExit::default()
     };
-    let ended = told(&next.apply(BootTime(2_000_001), Input::Exited(ending))).unwrap();
+    let ended = sent(&next.apply(BootTime(2_000_001), Input::Exited(ending))).unwrap();
     assert_eq!(ended.state, TaskState::Failed);
     let exit = ended.exit.unwrap();
     assert_eq!((exit.cause, exit.by_agent), (None, false));
     // What it was asked still explains an end soon after, unless the kernel asks as well.
     let (mut next, _) = adopt(settings(), note.clone(), 20);
-    let ended = told(&next.apply(BootTime(21), exited(0))).unwrap();
+    let ended = sent(&next.apply(BootTime(21), exited(0))).unwrap();
     assert_eq!(ended.exit.unwrap().cause, Some(ExitCause::AgentEnds));
     let (mut next, _) = adopt(settings(), note, 1_000_000);
     next.apply(BootTime(2_000_001), stop());
-    let ended = told(&next.apply(BootTime(2_000_002), exited(0))).unwrap();
+    let ended = sent(&next.apply(BootTime(2_000_002), exited(0))).unwrap();
     assert_eq!(ended.exit.unwrap().cause, None);
 }
 
 #[test]
-fn of_a_task_that_nobody_holds_nothing_is_said_before_nothing_of_it_is_left() {
+fn an_unsupervised_task_is_not_reported_until_its_processes_are_gone() {
     let mut task = Task::adopt_orphaned(TaskId(1), settings());
     assert!(task.apply(BootTime(1), stop()).is_empty());
     assert!(task.apply(BootTime(2), Input::Forget).is_empty());
     let effects = task.apply(BootTime(3), died());
-    assert_eq!(told(&effects).unwrap().state, TaskState::Lost);
+    assert_eq!(sent(&effects).unwrap().state, TaskState::Lost);
     assert_eq!(effects.last(), Some(&Effect::Cleanup));
 }
 
@@ -346,7 +346,7 @@ fn a_port_that_another_program_uses_is_the_cause_of_a_failure() {
         taken_ports: vec![20_000],
         ..ProcessExit::default()
     });
-    let status = told(&task.apply(BootTime(1), taken)).unwrap();
+    let status = sent(&task.apply(BootTime(1), taken)).unwrap();
     let exit = status.exit.unwrap();
     assert_eq!(
         (status.state, exit.cause, exit.taken_ports),
@@ -355,13 +355,13 @@ fn a_port_that_another_program_uses_is_the_cause_of_a_failure() {
 }
 
 #[test]
-fn a_machine_that_cannot_lay_a_task_out_is_the_cause_of_a_failure() {
+fn a_node_that_cannot_prepare_a_task_is_the_cause_of_a_failure() {
     let (mut task, _) = Task::new(TaskId(1), settings());
     let full = Input::PrepareFailed {
         reason: "spec.json: No space left on device".to_owned(),
         cause: Some(ExitCause::MachineUnfit),
     };
-    let status = told(&task.apply(BootTime(1), full)).unwrap();
+    let status = sent(&task.apply(BootTime(1), full)).unwrap();
     assert_eq!(
         (status.state, status.exit.unwrap().cause),
         (TaskState::Failed, Some(ExitCause::MachineUnfit))
@@ -369,14 +369,14 @@ fn a_machine_that_cannot_lay_a_task_out_is_the_cause_of_a_failure() {
 }
 
 #[test]
-fn an_unhealthy_task_is_told_and_not_killed() {
+fn an_unhealthy_task_is_reported_and_not_killed() {
     let mut task = running(checked());
     let probe = |result| Input::Probed {
         which: CheckKind::Health,
         result,
     };
     let effects = task.apply(BootTime(5), probe(Err("refused".to_owned())));
-    let status = told(&effects).unwrap();
+    let status = sent(&effects).unwrap();
     assert_eq!(
         (status.state, status.health),
         (TaskState::Running, CheckState::Unhealthy)
@@ -388,7 +388,7 @@ fn an_unhealthy_task_is_told_and_not_killed() {
         (note.succeeded, note.state, note.since),
         (true, CheckState::Healthy, Some(BootTime(150)))
     );
-    let status = told(&effects).unwrap();
+    let status = sent(&effects).unwrap();
     assert!(status.ready);
     assert!(
         task.apply(BootTime(1150), probe(Ok(()))).is_empty(),
@@ -397,16 +397,16 @@ fn an_unhealthy_task_is_told_and_not_killed() {
 }
 
 #[test]
-fn what_its_agent_has_to_say_is_told_while_its_checks_say_nothing() {
+fn a_message_of_the_agent_is_reported_while_the_checks_have_none() {
     let mut task = running(checked());
-    let mut told = |input| told(&task.apply(BootTime(3), input)).map(|status| status.message);
+    let mut sent = |input| sent(&task.apply(BootTime(3), input)).map(|status| status.message);
     let remark = |text: &str| Input::StatusMessage(text.to_owned());
-    assert_eq!(told(remark("full")).as_deref(), Some("full"));
-    assert_eq!(told(remark("full")), None, "once");
-    let failing = told(probed(Err("bad".to_owned()))).unwrap();
+    assert_eq!(sent(remark("full")).as_deref(), Some("full"));
+    assert_eq!(sent(remark("full")), None, "once");
+    let failing = sent(probed(Err("bad".to_owned()))).unwrap();
     assert!(failing.contains("bad"), "{failing}");
-    assert_eq!(told(probed(Ok(()))).as_deref(), Some("full"));
-    assert_eq!(told(remark("")).as_deref(), Some(""));
+    assert_eq!(sent(probed(Ok(()))).as_deref(), Some("full"));
+    assert_eq!(sent(remark("")).as_deref(), Some(""));
 }
 
 #[test]
@@ -435,7 +435,7 @@ fn probed(result: Result<(), String>) -> Input {
 }
 
 #[test]
-fn what_was_healthy_under_the_agent_before_is_healthy_and_one_bad_probe_changes_nothing() {
+fn an_adopted_healthy_task_stays_healthy_after_one_failed_probe() {
     let mut settings = checked();
     settings.health.as_mut().unwrap().failures = 2;
     let healthy = TaskCheckpoint {
@@ -447,7 +447,7 @@ fn what_was_healthy_under_the_agent_before_is_healthy_and_one_bad_probe_changes_
         ..TaskCheckpoint::default()
     };
     let (mut task, effects) = adopt(settings, Some(healthy), 900_000);
-    let status = told(&effects).unwrap();
+    let status = sent(&effects).unwrap();
     assert_eq!(
         (status.state, status.health, status.ready, status.pid),
         (TaskState::Running, CheckState::Healthy, true, Some(7))
@@ -460,50 +460,50 @@ fn what_was_healthy_under_the_agent_before_is_healthy_and_one_bad_probe_changes_
 }
 
 #[test]
-fn an_adopted_task_of_which_nothing_is_noted_is_told_once_its_health_is_known() {
+fn an_adopted_task_without_a_record_is_reported_once_its_health_is_known() {
     let mut settings = checked();
     settings.health.as_mut().unwrap().grace = Millis(500);
     let (mut task, effects) = adopt(settings.clone(), None, 500);
     assert!(effects.is_empty());
     assert!(task.next_wake().unwrap() <= BootTime(1500));
-    let status = told(&task.apply(BootTime(505), probed(Ok(())))).unwrap();
+    let status = sent(&task.apply(BootTime(505), probed(Ok(())))).unwrap();
     assert_eq!(
         (status.state, status.health, status.pid),
         (TaskState::Running, CheckState::Healthy, Some(7))
     );
     // The grace counts from the start of the program, not of the agent.
     let (mut old, _) = adopt(settings.clone(), None, 600);
-    let status = told(&old.apply(BootTime(605), probed(Err("refused".to_owned())))).unwrap();
+    let status = sent(&old.apply(BootTime(605), probed(Err("refused".to_owned())))).unwrap();
     assert_eq!(status.health, CheckState::Unhealthy, "its grace was over");
     let (mut ended, _) = adopt(settings, None, 600);
     assert_eq!(
-        told(&ended.apply(BootTime(605), exited(0))).unwrap().state,
+        sent(&ended.apply(BootTime(605), exited(0))).unwrap().state,
         TaskState::Finished
     );
 }
 
 #[test]
-fn a_stop_goes_on_under_the_next_agent_without_a_second_signal_and_without_a_second_grace() {
+fn a_stop_continues_under_the_next_agent_without_a_second_signal_or_grace_period() {
     let mut first = running(settings());
     let note = noted(&first.apply(BootTime(150), stop())).unwrap();
     let (mut next, effects) = adopt(settings(), Some(note), 600);
-    assert_eq!(told(&effects).unwrap().state, TaskState::Stopping);
+    assert_eq!(sent(&effects).unwrap().state, TaskState::Stopping);
     assert!(next.apply(BootTime(700), stop()).is_empty());
     assert_eq!(next.next_wake(), Some(BootTime(1150)));
     assert_eq!(next.apply(BootTime(1150), Input::Tick), [Effect::KillAll]);
-    let status = told(&next.apply(BootTime(1160), exited(0))).unwrap();
+    let status = sent(&next.apply(BootTime(1160), exited(0))).unwrap();
     assert_eq!(status.state, TaskState::Killed);
 }
 
 #[test]
-fn what_waits_for_its_turn_is_not_given_up() {
+fn a_task_that_is_queued_to_start_does_not_time_out() {
     let (mut task, _) = Task::new(TaskId(1), settings());
     task.apply(BootTime(0), Input::Prepared);
     assert_eq!(task.next_wake(), None);
     assert!(task.apply(BootTime(900_000), Input::Tick).is_empty());
     task.apply(BootTime(900_000), Input::ShimSpawned);
     assert_eq!(task.next_wake(), Some(BootTime(960_000)));
-    let status = told(&task.apply(BootTime(959_999), started())).unwrap();
+    let status = sent(&task.apply(BootTime(959_999), started())).unwrap();
     assert_eq!(status.state, TaskState::Running);
 }
 
@@ -550,7 +550,7 @@ fn a_forgotten_task_is_killed_again_until_it_is_gone_without_a_grace() {
     assert_eq!(task.apply(BootTime(2005), Input::Tick), [Effect::KillAll]);
     assert_eq!(task.apply(BootTime(4005), Input::Tick), [Effect::KillAll]);
     let effects = task.apply(BootTime(4010), exited(0));
-    assert_eq!(told(&effects).unwrap().state, TaskState::Killed);
+    assert_eq!(sent(&effects).unwrap().state, TaskState::Killed);
     assert_eq!(effects.last(), Some(&Effect::Cleanup));
 
     let mut patient = running(TaskSettings {
@@ -566,7 +566,7 @@ fn a_forgotten_task_is_killed_again_until_it_is_gone_without_a_grace() {
 }
 
 #[test]
-fn a_shim_that_says_nothing_is_given_up() {
+fn an_unresponsive_shim_is_abandoned() {
     let (mut task, _) = Task::new(TaskId(1), settings());
     task.apply(BootTime(0), Input::Prepared);
     task.apply(BootTime(0), Input::ShimSpawned);
@@ -577,7 +577,7 @@ fn a_shim_that_says_nothing_is_given_up() {
         by_agent: true,
         ..ProcessExit::default()
     };
-    let status = told(&task.apply(deadline.after(Millis(1)), Input::Exited(killed))).unwrap();
+    let status = sent(&task.apply(deadline.after(Millis(1)), Input::Exited(killed))).unwrap();
     assert_eq!(status.state, TaskState::Failed);
 }
 
@@ -593,7 +593,7 @@ fn a_drain_precedes_the_signal_and_survives_an_agent_restart() {
     for (at, end) in [(600, Input::Drained), (9010, Input::Tick)] {
         let effects = running(draining()).apply(BootTime(10), stop());
         assert!(effects.contains(&Effect::Drain) && !effects.contains(&Effect::Signal(15)));
-        assert!(!told(&effects).unwrap().ready);
+        assert!(!sent(&effects).unwrap().ready);
         let found = AdoptedTask {
             pid: 7,
             at: WallTime(1),
@@ -673,7 +673,7 @@ fn input() -> impl Strategy<Value = Input> {
 
 proptest! {
     #[test]
-    fn terminal_is_terminal_and_told_once_and_nothing_starts_twice(steps in prop::collection::vec((0u64..900, input()), 0..60)) {
+    fn a_terminal_state_is_final_and_reported_once_and_nothing_starts_twice(steps in prop::collection::vec((0u64..900, input()), 0..60)) {
         let (mut task, mut all) = Task::new(TaskId(1), TaskSettings { stop_drain: Millis(700), ..checked() });
         let mut now = 0;
         let mut end = None;
@@ -683,10 +683,10 @@ proptest! {
             if let Some(end) = end {
                 prop_assert_eq!(task.state(), end);
                 prop_assert!(!effects.contains(&Effect::StartShim));
-                prop_assert!(told(&effects).is_none());
+                prop_assert!(sent(&effects).is_none());
             } else if task.state().is_terminal() {
                 end = Some(task.state());
-                prop_assert!(told(&effects).unwrap().exit.is_some());
+                prop_assert!(sent(&effects).unwrap().exit.is_some());
             }
             all.extend(effects);
         }

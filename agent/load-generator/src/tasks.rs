@@ -353,8 +353,9 @@ mod tests {
     /// The states reported now, with their sequence numbers.
     fn reported(work: &mut SimulatedTasks) -> Vec<(v1::TaskState, u64)> {
         let statuses = work.next().unwrap_or_default().statuses;
-        let said = statuses.iter();
-        said.map(|status| (status.state(), status.sequence))
+        let reported = statuses.iter();
+        reported
+            .map(|status| (status.state(), status.sequence))
             .collect()
     }
 

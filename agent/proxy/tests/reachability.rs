@@ -93,7 +93,7 @@ fn eventually<T: PartialEq + std::fmt::Debug>(expected: T, current: impl Fn() ->
 }
 
 #[test]
-fn probes_tell_a_crash_and_an_overload_from_a_lost_node() {
+fn probes_distinguish_a_crash_and_an_overload_from_a_lost_node() {
     if !containers::enter() {
         return;
     }
@@ -143,7 +143,7 @@ fn probes_tell_a_crash_and_an_overload_from_a_lost_node() {
     eventually(true, || findings.borrow().cut_off_since.is_some());
     catalog.apply(service("db", db, Reachability::Presumed));
     eventually([Some(Ejection::Dead); 2], ejections);
-    // A node that the kernel has lost too says nothing about this one.
+    // A node that the kernel has lost too is no evidence about this one.
     eventually(None, || findings.borrow().cut_off_since);
     drop_replies(&closed);
     eventually([None; 2], ejections);

@@ -249,7 +249,7 @@ impl Proxy {
     }
 }
 
-/// Runs a test with nftables, and then without `nft`. Its argument tells which.
+/// Runs a test with nftables, and then without `nft`. Its argument indicates which.
 fn with_both_planes(test: impl Fn(bool)) {
     if containers::enter() {
         (1..=3).for_each(|tag| serve(8000 + u16::from(tag), tag));

@@ -596,11 +596,11 @@ mod tests {
 
     #[test]
     fn a_plaintext_attach_to_a_tls_kernel_suggests_joining() {
-        let said = |is_secure| {
+        let message = |is_secure| {
             let status = tonic::Status::internal("h2 protocol error: http2 error");
             SessionError::from_attach_failure(status, is_secure).to_string()
         };
-        assert!(said(false).contains("`kelson agent join`"));
-        assert!(!said(true).contains("join"));
+        assert!(message(false).contains("`kelson agent join`"));
+        assert!(!message(true).contains("join"));
     }
 }

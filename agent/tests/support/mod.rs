@@ -1,4 +1,4 @@
-//! A kernel that does as a test says, and agents in this process that talk to it.
+//! A scriptable fake kernel, and agents in this process that connect to it.
 #![expect(clippy::unwrap_used, clippy::panic, reason = "tests")]
 
 mod discovery;
@@ -25,7 +25,7 @@ use tokio_stream::wrappers::{ReceiverStream, TcpListenerStream};
 use tokio_stream::{Stream, StreamExt};
 use tonic::{Request, Response, Status, Streaming};
 
-/// Nothing in these tests takes this long, but on a machine that is very busy.
+/// Nothing in these tests takes this long, except on a very busy host.
 const DEADLINE: Duration = Duration::from_secs(60);
 
 /// The state that its lists are from, unless it is behind.
@@ -45,7 +45,7 @@ pub(crate) struct Seen {
     pub(crate) drift: Vec<v1::AgentDrift>,
     pub(crate) strangers: Vec<v1::Strangers>,
     pub(crate) words: Vec<v1::TaskWords>,
-    /// The volumes that the agent had, each time that it has said so.
+    /// The volumes in each report of the agent.
     pub(crate) volumes: Vec<Vec<u64>>,
     pub(crate) logs: BTreeMap<u64, (Vec<u8>, bool, String)>,
     pub(crate) heartbeats: u32,
@@ -69,12 +69,12 @@ struct Inner {
     /// Sent in full to each new session.
     assignments: Mutex<Vec<v1::Assignment>>,
     blobs: Mutex<BTreeMap<String, Vec<u8>>>,
-    /// How many more questions for blobs break.
+    /// How many more blob requests fail.
     blob_breaks: Mutex<u32>,
     acks: Mutex<bool>,
     renews: Mutex<bool>,
     elsewhere: Mutex<Option<v1::Elsewhere>>,
-    /// The entry that has changed the CAs last.
+    /// The entry that last changed the CAs.
     authorities: Mutex<u64>,
     is_behind: Mutex<bool>,
     members: Mutex<Vec<String>>,
@@ -118,7 +118,7 @@ impl FakeKernel {
         kernel
     }
 
-    /// Whether statuses, and what tasks say, are acknowledged.
+    /// Whether statuses and task messages are acknowledged.
     pub(crate) fn acknowledge(&self, yes: bool) {
         *self.inner.acks.lock() = yes;
     }
@@ -128,13 +128,13 @@ impl FakeKernel {
         *self.inner.renews.lock() = yes;
     }
 
-    /// Has each lease from now on ask the agent to go there.
+    /// Makes each later lease redirect the agent there.
     pub(crate) fn ask_to_go(&self, address: &str) {
         let address = address.replace("http://", "");
         *self.inner.elsewhere.lock() = Some(v1::Elsewhere { address, room: 1 });
     }
 
-    /// The CAs are others from this entry on.
+    /// Changes the CAs from this entry on.
     pub(crate) fn change_authorities(&self, index: u64) {
         *self.inner.authorities.lock() = index;
     }
@@ -144,12 +144,12 @@ impl FakeKernel {
         *self.inner.is_behind.lock() = yes;
     }
 
-    /// Says that these are the members of its cluster.
-    pub(crate) fn tell_members(&self, members: &[&FakeKernel]) {
-        let told = members
+    /// Announces these as the members of its cluster.
+    pub(crate) fn announce_members(&self, members: &[&FakeKernel]) {
+        let reported = members
             .iter()
             .map(|member| member.address.replace("http://", ""));
-        *self.inner.members.lock() = told.collect();
+        *self.inner.members.lock() = reported.collect();
     }
 
     /// Is the kernel of another cluster from now on.
@@ -157,7 +157,7 @@ impl FakeKernel {
         *self.inner.cluster.lock() = name.to_owned();
     }
 
-    /// Says goodbye to whoever attaches next.
+    /// Says goodbye to the next agent that attaches.
     pub(crate) fn refuse(&self, end: v1::SessionEnd, message: &str) {
         *self.inner.refuse.lock() = Some((end, message.to_owned()));
     }
@@ -171,7 +171,7 @@ impl FakeKernel {
         digest
     }
 
-    /// Lets the next questions for blobs break, as those to a kernel that is away do.
+    /// Fails the next blob requests, as an unreachable kernel does.
     pub(crate) fn break_blobs(&self, times: u32) {
         *self.inner.blob_breaks.lock() = times;
     }
@@ -183,21 +183,21 @@ impl FakeKernel {
             .insert(digest.to_string(), content.to_vec());
     }
 
-    /// Breaks the session without a word.
+    /// Breaks the session without a goodbye.
     pub(crate) fn break_session(&self) {
         *self.inner.session.lock() = None;
     }
 
     pub(crate) fn send(&self, message: kernel_message::Message) {
-        self.say(Some(message));
+        self.send_to_agent(Some(message));
     }
 
-    /// Says what only a newer version knows: to this one, it is a message of nothing.
-    pub(crate) fn say_something_new(&self) {
-        self.say(None);
+    /// Sends a message that only a newer version knows, and that this one decodes as empty.
+    pub(crate) fn send_unknown_message(&self) {
+        self.send_to_agent(None);
     }
 
-    fn say(&self, message: Option<kernel_message::Message>) {
+    fn send_to_agent(&self, message: Option<kernel_message::Message>) {
         let session = self.inner.session.lock().clone();
         let session = session.unwrap_or_else(|| panic!("nobody is attached"));
         session.try_send(Ok(KernelMessage { message })).unwrap();
@@ -219,7 +219,7 @@ impl FakeKernel {
             tasks: vec![assignment],
             ..v1::Assignments::default()
         }));
-        // A session that the agent has just left is followed by one that is told.
+        // If the agent has just left this session, the next one gets the assignment.
         if let Some(session) = self.inner.session.lock().clone() {
             let sent = session.try_send(Ok(KernelMessage { message }));
             assert!(sent.is_ok() || session.is_closed());
@@ -280,7 +280,7 @@ impl FakeKernel {
         self.inner.seen.borrow().clone()
     }
 
-    /// Waits until the test is content with what the kernel has seen.
+    /// Waits until what the kernel has seen satisfies a condition.
     pub(crate) async fn wait<T>(&self, what: &str, mut look: impl FnMut(&Seen) -> Option<T>) -> T {
         let mut seen = self.inner.seen.subscribe();
         let found = tokio::time::timeout(DEADLINE, async {
@@ -347,10 +347,10 @@ impl FakeKernel {
                 log.2.push_str(&chunk.message);
             }
             agent_message::Message::Drift(drift) => seen.drift.push(drift),
-            agent_message::Message::Strangers(told) => seen.strangers.push(told),
+            agent_message::Message::Strangers(reported) => seen.strangers.push(reported),
             agent_message::Message::Words(words) => seen.words.extend(words.tasks),
-            agent_message::Message::Volumes(told) => {
-                let ids = told.volumes.iter().map(|volume| volume.volume);
+            agent_message::Message::Volumes(reported) => {
+                let ids = reported.volumes.iter().map(|volume| volume.volume);
                 seen.volumes.push(ids.collect());
             }
         });
@@ -387,16 +387,18 @@ impl Agents for FakeKernel {
                 return;
             };
             let refused = kernel.inner.refuse.lock().take();
-            let say = |message| KernelMessage {
+            let send_to_agent = |message| KernelMessage {
                 message: Some(message),
             };
             if let Some((end, message)) = refused {
                 let _ = out
-                    .send(Ok(say(kernel_message::Message::Goodbye(v1::Goodbye {
-                        message,
-                        end: end.into(),
-                        members: Vec::new(),
-                    }))))
+                    .send(Ok(send_to_agent(kernel_message::Message::Goodbye(
+                        v1::Goodbye {
+                            message,
+                            end: end.into(),
+                            members: Vec::new(),
+                        },
+                    ))))
                     .await;
                 return;
             }
@@ -424,7 +426,7 @@ impl Agents for FakeKernel {
                 kernel_message::Message::Assignments(assignments),
                 kernel_message::Message::ListEnd(v1::ListEnd {}),
             ] {
-                let _ = out.send(Ok(say(message))).await;
+                let _ = out.send(Ok(send_to_agent(message))).await;
             }
             *kernel.inner.session.lock() = Some(out.clone());
             kernel.receive(agent_message::Message::Attach(attach));
@@ -438,7 +440,7 @@ impl Agents for FakeKernel {
                     && let Some(acks) = acknowledgement(&message)
                     && let Some(out) = weak.upgrade()
                 {
-                    let _ = out.try_send(Ok(say(acks)));
+                    let _ = out.try_send(Ok(send_to_agent(acks)));
                 }
                 if let agent_message::Message::Heartbeat(beat) = &message
                     && *kernel.inner.renews.lock()
@@ -451,7 +453,8 @@ impl Agents for FakeKernel {
                         authorities: *kernel.inner.authorities.lock(),
                         members: kernel.inner.members.lock().clone(),
                     };
-                    let _ = out.try_send(Ok(say(kernel_message::Message::Renewed(renewed))));
+                    let _ =
+                        out.try_send(Ok(send_to_agent(kernel_message::Message::Renewed(renewed))));
                 }
                 kernel.receive(message);
             }
@@ -460,7 +463,7 @@ impl Agents for FakeKernel {
     }
 }
 
-/// What a kernel answers that has recorded all of a message.
+/// The acknowledgement of a kernel that has recorded a whole message.
 fn acknowledgement(message: &agent_message::Message) -> Option<kernel_message::Message> {
     match message {
         agent_message::Message::Statuses(statuses) => {
@@ -591,7 +594,7 @@ pub(crate) fn is_alive(pid: u32) -> bool {
     !matches!(state, None | Some('Z' | 'X'))
 }
 
-/// Waits for something that no message tells.
+/// Polls for a condition that no message reports.
 pub(crate) async fn wait_for<T>(what: &str, mut look: impl FnMut() -> Option<T>) -> T {
     let begin = std::time::Instant::now();
     loop {
@@ -603,7 +606,7 @@ pub(crate) async fn wait_for<T>(what: &str, mut look: impl FnMut() -> Option<T>)
     }
 }
 
-/// Waits until the lease of an agent is known to last longer than that; gives its end.
+/// Waits until the lease of an agent is known to last longer than that, and returns its end.
 pub(crate) async fn lease_end(directory: &Path, known: u64) -> u64 {
     wait_for("a longer lease", || {
         let lease = std::fs::read(directory.join("lease.json")).ok()?;

@@ -313,13 +313,13 @@ fn offered(state: &State, demand: Demand) -> u32 {
         framework: key("Framework", "service"),
         namespace: Namespace::default_namespace(),
     };
-    let (mut rooms, mut precedence) = (CapacityIndex::default(), Precedence::default());
-    rooms.sync(&state.agents);
+    let (mut crates, mut precedence) = (CapacityIndex::default(), Precedence::default());
+    crates.sync(&state.agents);
     let seats = BTreeMap::from([(seat, Arc::new(vec![demand]))]);
     let held = InFlightUsage::default();
     let offers = allocate_offers(
         state,
-        &mut rooms,
+        &mut crates,
         &mut precedence,
         &seats,
         &held,

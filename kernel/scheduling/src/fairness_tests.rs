@@ -180,8 +180,8 @@ fn drawn() -> impl Strategy<Value = Vec<NamespaceCase>> {
 /// The amounts as written in a manifest.
 fn amounts(drawn: [Option<u64>; 2]) -> Value {
     let named = ["cpus", "gpus"].into_iter().zip(drawn);
-    let said = named.filter_map(|(name, amount)| Some((name, amount?.to_string())));
-    said.collect()
+    let reported = named.filter_map(|(name, amount)| Some((name, amount?.to_string())));
+    reported.collect()
 }
 
 fn ranked(drawn: &[NamespaceCase]) -> (FairShareQueue, Wants) {
@@ -211,8 +211,8 @@ fn ranked(drawn: &[NamespaceCase]) -> (FairShareQueue, Wants) {
 fn ancestors(queue: &FairShareQueue, id: &SeatId) -> Vec<(Resources, Arc<NamespaceSpec>)> {
     let paths = id.namespace.ancestors();
     let nodes = paths.map(|path| queue.nodes.get(queue.namespaces[path]).unwrap());
-    let said = nodes.map(|node| (node.used.clone(), node.spec.clone().unwrap()));
-    said.collect()
+    let reported = nodes.map(|node| (node.used.clone(), node.spec.clone().unwrap()));
+    reported.collect()
 }
 
 /// Whether an ancestor of a seat is below its guarantee in all resources that a task uses.

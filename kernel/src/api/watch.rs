@@ -658,13 +658,13 @@ mod tests {
         };
         let line = batch.into_line(r#""3f2c""#);
         assert_eq!(line.find('\n'), Some(line.len() - 1));
-        let said: Value = serde_json::from_str(&line).unwrap();
+        let reported: Value = serde_json::from_str(&line).unwrap();
         let rows = json!([
             {"kind": "source", "key": name, "json": {"branch": "main"}},
             {"kind": "source", "key": name, "json": null},
         ]);
         assert_eq!(
-            said,
+            reported,
             json!({"index": 7, "cluster": "3f2c", "restart": true, "current": false, "rows": rows})
         );
     }

@@ -53,7 +53,7 @@ fn a_leader_steps_down_only_for_a_clock_with_a_majority() {
 #[test]
 fn a_clock_step_writes_an_entry_and_passing_time_does_not() {
     let mut state = State::default();
-    let mut tell = |command: Command| {
+    let mut submit = |command: Command| {
         let entry = Entry {
             principal: Principal::kernel(),
             at: ClusterTime(500),
@@ -68,10 +68,10 @@ fn a_clock_step_writes_an_entry_and_passing_time_does_not() {
         apply(&mut state, index, &entry);
         state.clone()
     };
-    tell(Command::SetClusterVersion(SetClusterVersion { version: 2 }));
+    submit(Command::SetClusterVersion(SetClusterVersion { version: 2 }));
     let start = 1_700_000_000_000;
     let set = epoch_update(&State::default(), ClusterTime(500), WallTime(start)).unwrap();
-    let state = tell(Command::SetClock(set));
+    let state = submit(Command::SetClock(set));
     let later = |cluster: u64, wall: u64| {
         let now = ClusterTime(500 + cluster);
         epoch_update(&state, now, WallTime(start + wall)).is_some()

@@ -318,7 +318,7 @@ fn wake(at: ClusterTime) -> TurnOutcome {
 /// A status with something new in it in every turn.
 fn changing_status(request: &TurnRequest, number: usize) -> TurnOutcome {
     let rows = request.view.all_rows().workloads;
-    let says = rows.iter().map(|row| Operation {
+    let reports = rows.iter().map(|row| Operation {
         group: 0,
         op: Op::SetStatus {
             workload: row.id,
@@ -330,7 +330,7 @@ fn changing_status(request: &TurnRequest, number: usize) -> TurnOutcome {
         },
     });
     TurnOutcome {
-        operations: says.collect(),
+        operations: reports.collect(),
         ..TurnOutcome::default()
     }
 }

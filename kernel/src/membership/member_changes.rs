@@ -486,8 +486,8 @@ mod tests {
             member: MemberId(1),
             description: describe("a", 9),
         });
-        let founder = view(1, Role::Voter, Some(true), Some(9));
-        let unsaid = std::slice::from_ref(&founder);
+        let first_member = view(1, Role::Voter, Some(true), Some(9));
+        let unsaid = std::slice::from_ref(&first_member);
         assert_eq!(
             next_version(&State::default(), unsaid),
             None,
@@ -519,28 +519,34 @@ mod tests {
         };
         let commands = vec![first, admit("b", "1"), admit("c", "")];
         let known = state(commands.clone());
-        let founder = view(1, Role::Voter, Some(true), Some(9));
+        let first_member = view(1, Role::Voter, Some(true), Some(9));
         let add = Step::Add(MemberId(2), "b:1".to_owned());
-        assert_eq!(next_step(&known, std::slice::from_ref(&founder)), Some(add));
+        assert_eq!(
+            next_step(&known, std::slice::from_ref(&first_member)),
+            Some(add)
+        );
         let lost = view(2, Role::Learner, Some(false), None);
-        assert_eq!(next_step(&known, &[founder.clone(), lost]), None);
+        assert_eq!(next_step(&known, &[first_member.clone(), lost]), None);
         let there = view(2, Role::Learner, Some(true), Some(3));
         let promote = Some(Step::Promote(MemberId(2)));
-        assert_eq!(next_step(&known, &[founder.clone(), there]), promote);
+        assert_eq!(next_step(&known, &[first_member.clone(), there]), promote);
         let voter = view(2, Role::Voter, Some(true), Some(9));
         let before = MemberView {
             address: "b:2".to_owned(),
             ..voter.clone()
         };
         let follow = Some(Step::Move(MemberId(2), "b:1".to_owned()));
-        assert_eq!(next_step(&known, &[founder.clone(), before]), follow);
-        assert_eq!(next_step(&known, &[founder.clone(), voter.clone()]), None);
+        assert_eq!(next_step(&known, &[first_member.clone(), before]), follow);
+        assert_eq!(
+            next_step(&known, &[first_member.clone(), voter.clone()]),
+            None
+        );
         let mut commands = commands;
         let member = MemberId(2);
         commands.push(Command::RemoveMember(RemoveMember { member }));
         let known = state(commands);
         let remove = Some(Step::Remove(MemberId(2)));
-        assert_eq!(next_step(&known, &[founder.clone(), voter]), remove);
-        assert_eq!(next_step(&known, &[founder]), None);
+        assert_eq!(next_step(&known, &[first_member.clone(), voter]), remove);
+        assert_eq!(next_step(&known, &[first_member]), None);
     }
 }

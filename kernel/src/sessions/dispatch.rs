@@ -140,7 +140,7 @@ mod tests {
         };
         let (with_gpus, other) = (begin(1, Some(1)), begin(2, None));
         let mut state = State::default();
-        let (told, view) = watch::channel(state.clone());
+        let (reported, view) = watch::channel(state.clone());
         let raise = Entry {
             principal: Principal::kernel(),
             at: ClusterTime(0),
@@ -153,11 +153,11 @@ mod tests {
         };
         apply(&mut state, Index(1), &raise);
         let watchdog = Watchdog::default().register("dispatch");
-        let tell = async {
-            told.send_replace(state);
-            drop(told);
+        let publish = async {
+            reported.send_replace(state);
+            drop(reported);
         };
-        tokio::join!(biased; run_dispatch(&sessions, view, &watchdog), tell);
+        tokio::join!(biased; run_dispatch(&sessions, view, &watchdog), publish);
         let end = with_gpus.close_reason().map(|stopping| stopping.end);
         assert_eq!(end, Some(SessionEnd::Unavailable));
         assert_eq!(other.close_reason(), None);

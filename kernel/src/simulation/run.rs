@@ -25,7 +25,7 @@ use crate::handle::kernel::Kernel;
 use crate::handle::leader_term::{LeaderLoopResult, LeaderTerm};
 use crate::leader::LeaderLoop;
 use crate::membership::member_changes::SUPPORTED_VERSIONS;
-use crate::support::talker::accept;
+use crate::support::text_host::accept;
 use kelson_kernel_runtime::simulation::context::{self, below, one_of};
 use kelson_kernel_runtime::simulation::disk::DiskSpace;
 

@@ -16,7 +16,7 @@ use kelson_scheduler_api::{
 use parking_lot::Mutex;
 use serde_json::json;
 
-use crate::support::{NoFork, talker};
+use crate::support::{NoFork, text_host};
 use kelson_kernel_runtime::simulation::context;
 
 const KIND: &str = "Kept";
@@ -36,7 +36,7 @@ pub(super) fn workloads() -> Vec<DesiredObject> {
     let resources = json!({"cpus": "0.3", "memory": "1Ki", "disk": "0"});
     let workload = |namespace: &str| DesiredObject {
         spec: json!({"run": {"command": "true"}, "resources": resources}).into(),
-        ..talker::workload(ObjectKey::new(KIND, namespace.parse().unwrap(), "kept"))
+        ..text_host::workload(ObjectKey::new(KIND, namespace.parse().unwrap(), "kept"))
     };
     NAMESPACES.map(workload).into()
 }

@@ -107,8 +107,8 @@ fn random_faults_lose_and_duplicate_no_acknowledged_write_and_states_converge() 
                 summary(&output),
                 String::from_utf8_lossy(&output.stderr)
             );
-            let said = summary(&output);
-            let counts = said.lines().last().unwrap().trim_start_matches("| ");
+            let reported = summary(&output);
+            let counts = reported.lines().last().unwrap().trim_start_matches("| ");
             println!("seed {seed}: {counts}");
             let counts: BTreeMap<String, u64> = serde_json::from_str(counts).unwrap();
             for (what, count) in counts {

@@ -151,13 +151,13 @@ mod tests {
             })
         };
         runtime.block_on(async {
-            let (go_on, slow) = std::sync::mpsc::channel::<()>();
+            let (resume, slow) = std::sync::mpsc::channel::<()>();
             spawn_blocking(move || slow.recv());
             let checkpoints = Checkpoints::default();
             for number in 1..=10 {
                 assert_eq!(checkpoints.hash_of(state(number)).now_or_never(), None);
             }
-            drop(go_on);
+            drop(resume);
             spawn_blocking(|| ()).await.unwrap();
             assert_eq!(checkpoints.retained().base.hash(), state(1).hash());
         });

@@ -8,7 +8,7 @@
 )]
 
 pub(crate) mod session;
-pub(crate) mod talker;
+pub(crate) mod text_host;
 pub(crate) mod trio;
 
 use std::path::Path;
@@ -56,7 +56,7 @@ impl SchedulerHost for NoHost {
     }
 }
 
-/// A fork on which no turn says anything.
+/// A fork on which no turn has any effect.
 pub(crate) struct NoFork;
 
 impl ForkTurns for NoFork {

@@ -77,7 +77,7 @@ impl Session {
         let mut ticks = tokio::time::interval(Duration::from_millis(200));
         loop {
             tokio::select! {
-                _ = ticks.tick() => if !self.say_beat(1).await { return },
+                _ = ticks.tick() => if !self.send_heartbeat(1).await { return },
                 down = self.down.next() => if !matches!(down, Some(Ok(_))) { return },
             }
         }
@@ -107,7 +107,7 @@ impl Session {
         }
     }
 
-    pub(crate) async fn say_beat(&self, number: u64) -> bool {
+    pub(crate) async fn send_heartbeat(&self, number: u64) -> bool {
         let beat = v1::agent_message::Message::Heartbeat(v1::Heartbeat { number });
         let beat = v1::AgentMessage {
             message: Some(beat),
@@ -115,7 +115,7 @@ impl Session {
         self.up.send(beat).await.is_ok()
     }
 
-    /// Waits for the last word, before which no lease is renewed.
+    /// Waits for the final message, before which no lease is renewed.
     pub(crate) async fn goodbye(mut self) -> v1::Goodbye {
         loop {
             let down = tokio::time::timeout(DEADLINE, self.down.next()).await;
@@ -127,7 +127,7 @@ impl Session {
         }
     }
 
-    /// Waits for a word about the lease: the heartbeat that is answered, or why the session ends.
+    /// Waits for a message about the lease: the answered heartbeat, or why the session ends.
     pub(crate) async fn lease(&mut self) -> Result<u64, v1::SessionEnd> {
         loop {
             let down = tokio::time::timeout(DEADLINE, self.down.next()).await;

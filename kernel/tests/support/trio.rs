@@ -208,7 +208,7 @@ impl Peer {
         MemberId(self.kernel.member().id())
     }
 
-    /// Ends it at once, telling nobody.
+    /// Stops it immediately, without notifying its peers.
     pub(crate) async fn stop(mut self) -> Stopped {
         self.kernel.member().shutdown().await;
         Stopped {
@@ -229,7 +229,7 @@ impl Drop for Peer {
     }
 }
 
-/// The place of the member that leads.
+/// The index of the leader.
 pub(crate) async fn leader(peers: &[Peer]) -> usize {
     let place = || {
         peers

@@ -48,10 +48,10 @@ impl World {
     }
 
     fn set(&mut self, path: &str, value: Value, by: &str) {
-        set_by_hand(self.live(), path, value, by);
+        set_manually(self.live(), path, value, by);
     }
 
-    fn scale_by_hand(&mut self, instances: u32) {
+    fn scale_manually(&mut self, instances: u32) {
         self.set("/instances", json!(instances), "alice");
     }
 
@@ -72,8 +72,8 @@ impl World {
             now: WallTime(self.now),
         });
         self.ledger.retain(|known| {
-            let is_told = scan.updates.iter().any(|item| item.is_same_as(known));
-            known.state == DriftState::Healed || !is_told
+            let is_reported = scan.updates.iter().any(|item| item.is_same_as(known));
+            known.state == DriftState::Healed || !is_reported
         });
         self.ledger.extend(scan.updates.iter().cloned());
         while self
@@ -121,10 +121,10 @@ fn died_of(id: u64, signal: i32) -> ObservedTask {
 }
 
 #[test]
-fn a_field_changed_by_hand_is_told_with_both_values_place_and_author() {
+fn a_manually_changed_field_is_reported_with_both_values_position_and_author() {
     let mut world = World::new();
     assert_eq!(world.scan(), ScanResult::default(), "no false drift");
-    world.scale_by_hand(5);
+    world.scale_manually(5);
     let scan = world.scan();
     assert!(scan.has_updates());
     let item = &scan.items[0];
@@ -153,12 +153,12 @@ fn a_field_changed_by_hand_is_told_with_both_values_place_and_author() {
 #[test]
 fn an_item_is_opened_once_healed_once_and_counted_when_it_comes_back() {
     let mut world = World::new();
-    world.scale_by_hand(5);
+    world.scale_manually(5);
     let first = world.scan().items[0].first_seen;
     let again = world.scan();
     assert!(!again.has_updates(), "what is known is no news");
     assert_eq!(again.items[0].first_seen, first);
-    world.scale_by_hand(3);
+    world.scale_manually(3);
     let healed = world.scan();
     assert!(healed.has_updates());
     assert_eq!(healed.items[0].state, DriftState::Healed);
@@ -168,7 +168,7 @@ fn an_item_is_opened_once_healed_once_and_counted_when_it_comes_back() {
         ScanResult::default(),
         "a healed item is told once"
     );
-    world.scale_by_hand(5);
+    world.scale_manually(5);
     let back = world.scan();
     assert_eq!(
         (back.items[0].state, back.items[0].count),
@@ -178,14 +178,14 @@ fn an_item_is_opened_once_healed_once_and_counted_when_it_comes_back() {
 }
 
 #[test]
-fn an_object_that_somebody_goes_on_changing_is_one_item_until_all_of_it_is_put_back() {
+fn a_repeatedly_changed_object_is_one_item_until_all_of_it_is_reverted() {
     let mut world = World::new();
-    world.scale_by_hand(5);
+    world.scale_manually(5);
     let first = world.scan().items[0].first_seen;
     world.set("/run/command", json!("other"), "bob");
     let more = world.scan();
     assert_eq!((more.items.len(), more.updates.len()), (1, 1));
-    world.scale_by_hand(3);
+    world.scale_manually(3);
     let less = world.scan();
     assert_eq!((less.items.len(), less.updates.len()), (1, 1));
     for (scan, fields) in [(&more, 2), (&less, 1)] {
@@ -203,20 +203,20 @@ fn an_object_that_somebody_goes_on_changing_is_one_item_until_all_of_it_is_put_b
 }
 
 #[test]
-fn a_field_that_is_put_back_as_another_is_set_is_healed_and_the_other_is_opened() {
+fn a_field_reverted_while_another_is_set_is_healed_and_the_other_is_opened() {
     let mut world = World::new();
-    world.scale_by_hand(5);
+    world.scale_manually(5);
     world.scan();
     world.set("/run/command", json!("other"), "bob");
-    world.scale_by_hand(3);
+    world.scale_manually(3);
     let scan = world.scan();
-    let told: Vec<(&str, DriftState)> = scan
+    let reported: Vec<(&str, DriftState)> = scan
         .items
         .iter()
         .map(|item| (item.fields[0].path.as_str(), item.state))
         .collect();
     assert_eq!(
-        told,
+        reported,
         [
             ("/spec/instances", DriftState::Healed),
             ("/spec/run/command", DriftState::Open)
@@ -233,7 +233,7 @@ fn what_a_commit_changed_is_no_drift() {
 }
 
 #[test]
-fn a_removed_and_an_added_field_are_told_as_such() {
+fn a_removed_and_an_added_field_are_reported_as_such() {
     let mut world = World::new();
     world.set("/update", Value::Null, "alice");
     world.set("/extra", json!(1), "alice");
@@ -284,10 +284,10 @@ fn another_spelling_of_the_same_is_no_drift() {
 }
 
 #[test]
-fn drift_is_found_without_git_and_told_with_the_object_s_place() {
+fn drift_is_found_without_git_and_reported_with_the_position_of_the_object() {
     let mut world = World::new();
     world.loaded = None;
-    world.scale_by_hand(5);
+    world.scale_manually(5);
     let scan = world.scan();
     let origin = scan.items[0].origin.as_ref().unwrap();
     assert_eq!((origin.file.as_str(), origin.line), ("web.yaml", 1));
@@ -300,7 +300,7 @@ fn drift_is_found_without_git_and_told_with_the_object_s_place() {
 }
 
 #[test]
-fn of_drift_beyond_what_a_ledger_keeps_the_rest_is_counted_and_comes_in_when_there_is_room() {
+fn drift_beyond_the_limit_of_a_ledger_is_counted_and_added_when_there_is_space() {
     let mut world = World::new();
     let mut one = world.live().clone();
     // A kind without a schema, so that nothing is brought into normal form.
@@ -346,7 +346,7 @@ fn of_drift_beyond_what_a_ledger_keeps_the_rest_is_counted_and_comes_in_when_the
 }
 
 #[test]
-fn of_drift_beyond_a_ledger_it_is_said_which_limit_it_is_beyond() {
+fn drift_beyond_a_ledger_names_the_exceeded_limit() {
     let mut world = World::new();
     let mut one = world.live().clone();
     one.key.kind = "Bird".to_owned();
@@ -371,7 +371,7 @@ fn of_drift_beyond_a_ledger_it_is_said_which_limit_it_is_beyond() {
 }
 
 #[test]
-fn a_task_killed_from_outside_is_drift_by_nobody_known_and_heals_when_it_is_replaced() {
+fn a_task_killed_from_outside_is_drift_by_an_unknown_actor_and_heals_when_replaced() {
     let mut world = World::new();
     world.tasks = vec![died_of(1, 9)];
     let scan = world.scan();
@@ -398,7 +398,7 @@ fn a_task_killed_from_outside_is_drift_by_nobody_known_and_heals_when_it_is_repl
 }
 
 #[test]
-fn a_death_that_was_healed_is_not_told_again_when_its_replacement_ends() {
+fn a_healed_kill_is_not_reported_again_when_its_replacement_ends() {
     let mut world = World::new();
     world.tasks = vec![died_of(1, 9), task(2, 0, TaskState::Running)];
     assert_eq!(world.scan().items[0].state, DriftState::Healed);
@@ -407,7 +407,7 @@ fn a_death_that_was_healed_is_not_told_again_when_its_replacement_ends() {
 }
 
 #[test]
-fn a_task_that_was_killed_and_replaced_between_two_scans_is_told_all_the_same() {
+fn a_task_killed_and_replaced_between_two_scans_is_still_reported() {
     let mut world = World::new();
     world.tasks = vec![died_of(1, 15), task(2, 0, TaskState::Running)];
     let scan = world.scan();
@@ -459,7 +459,7 @@ fn a_task_stopped_by_a_person_names_the_person() {
 }
 
 #[test]
-fn a_full_ledger_does_not_tell_old_deaths_again() {
+fn a_full_ledger_does_not_report_old_kills_again() {
     let mut world = World::new();
     world.tasks = (1..=150).map(|id| died_of(id, 9)).collect();
     world.tasks.push(task(1000, 0, TaskState::Running));
@@ -469,7 +469,7 @@ fn a_full_ledger_does_not_tell_old_deaths_again() {
 }
 
 #[test]
-fn what_an_agent_found_is_passed_on_with_its_place_and_is_the_kernel_s_to_heal() {
+fn drift_that_an_agent_found_is_reported_with_its_position_and_healed_by_the_kernel() {
     let mut world = World::new();
     world.agents = vec![DriftItem {
         object: key("web"),
@@ -498,7 +498,7 @@ fn what_an_agent_found_is_passed_on_with_its_place_and_is_the_kernel_s_to_heal()
 }
 
 #[test]
-fn what_git_asks_is_accepted_again_where_the_kernel_does_not_know_it() {
+fn the_desired_state_is_accepted_again_if_the_kernel_lacks_it() {
     let mut world = World::new();
     let loaded = world.loaded.clone().unwrap();
     let context = PlanContext {
@@ -525,7 +525,7 @@ fn scaled(memory: u32, instances: u32, drift: &str) -> LoadedCommit {
 }
 
 impl World {
-    /// What the kernel makes of a field that its owner sets: git's word.
+    /// The kernel records a field that its owner sets as if git had set it.
     fn set_as_owner(&mut self, memory: &str) {
         let with = |spec: &Spec| -> Spec {
             let mut spec = spec.value();
@@ -534,9 +534,9 @@ impl World {
         };
         let live = self.live();
         live.spec = with(&live.spec);
-        if let Some(by_hand) = &mut live.by_hand {
-            let by_hand = Arc::make_mut(by_hand);
-            by_hand.accepted = with(&by_hand.accepted);
+        if let Some(manual) = &mut live.by_hand {
+            let manual = Arc::make_mut(manual);
+            manual.accepted = with(&manual.accepted);
         }
         live.by_hand.take_if(|it| it.accepted == live.spec);
     }
@@ -566,7 +566,7 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: 64, failure_persistence: None, ..ProptestConfig::default() })]
 
     #[test]
-    fn over_any_history_just_what_others_than_owners_have_set_is_drift(
+    fn over_any_history_exactly_the_changes_of_non_owners_are_drift(
         history in prop::collection::vec((0..6_u8, 1..4_u32, 1..4_u32), 1..16),
     ) {
         let mut world = World::new();
@@ -591,7 +591,7 @@ proptest! {
                     there.0 = n;
                 }
                 3 => {
-                    world.scale_by_hand(n);
+                    world.scale_manually(n);
                     there.1 = n;
                 }
                 4 => world.tasks.push(died_of(id, 11)),
@@ -619,13 +619,13 @@ proptest! {
 }
 
 #[test]
-fn a_hand_beside_an_owner_is_drift_to_the_plan_too() {
+fn a_manual_change_beside_an_owner_is_drift_to_the_plan_too() {
     for (policy, steps) in [("enforce", vec![true]), ("report", Vec::new())] {
         let mut world = World::new();
         world.loaded = Some(scaled(1, 1, policy));
         world.observed = accepted_all(world.loaded.as_ref().unwrap());
         world.set_as_owner("2048Mi");
-        world.scale_by_hand(5);
+        world.scale_manually(5);
         assert_eq!(world.sync(), steps, "{policy}");
     }
 }

@@ -11,7 +11,7 @@ use kelson_reconciler_core::plan::Plan;
 use kelson_reconciler_core::render::FileContents;
 use serde_json::json;
 
-use crate::support::plans::{deletions, plan_with, release, told};
+use crate::support::plans::{deletions, plan_with, release, rendered_lines};
 use crate::support::{accepted_all, load_with};
 
 /// A kind, the metadata after `name:`, and the fields of the specification.
@@ -273,7 +273,7 @@ fn a_plan_lists_the_effects_that_its_hold_does_not_name() {
     let all = |spec| Vec::from_iter(names.iter().map(|name| ("App", &**name, spec)));
     let plan = plan(&all(DATA), &all("run: {command: a}"));
     assert!(plan.holds[0].message.contains("lists 2 more"));
-    let lines = told(&plan, &FileContents::new());
+    let lines = rendered_lines(&plan, &FileContents::new());
     assert!(
         lines
             .iter()

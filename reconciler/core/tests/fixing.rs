@@ -1,4 +1,4 @@
-//! What `kelson validate --fix` writes where people slip, once or several times in one file.
+//! What `kelson validate --fix` writes for one or several typos in a file.
 #![expect(clippy::unwrap_used, clippy::indexing_slicing, reason = "tests")]
 
 use crate::support::{kinds, load_commit};
@@ -48,9 +48,9 @@ spec:
     onFailure: rollback
 ";
 
-/// One slip of the hand.
+/// One typo.
 #[derive(Debug, Clone, Copy)]
-enum Slip {
+enum Typo {
     /// No space behind the colon of a line.
     Glued(usize),
     /// A field and all below it, two columns further left.
@@ -74,14 +74,14 @@ fn left(line: &str) -> String {
     line.strip_prefix("  ").unwrap_or(line).to_owned()
 }
 
-/// The good file with slips, each at a line of the file without any; of two moves of one block the
-/// first.
-fn slipped(good: &str, slips: &[Slip]) -> String {
+/// The good file with typos, each at a line of the original; of two moves of one block, only the
+/// first applies.
+fn with_typos(good: &str, typos: &[Typo]) -> String {
     let good: Vec<String> = good.lines().map(str::to_owned).collect();
     let mut lines = good.clone();
     let mut moved = Vec::new();
-    for slip in slips {
-        if let Slip::Dedented(at) | Slip::Emptied(at) = *slip {
+    for typo in typos {
+        if let Typo::Dedented(at) | Typo::Emptied(at) = *typo {
             let block = at..below(&good, at).end;
             let overlaps =
                 |other: &std::ops::Range<usize>| other.start < block.end && block.start < other.end;
@@ -90,13 +90,13 @@ fn slipped(good: &str, slips: &[Slip]) -> String {
             }
             moved.push(block);
         }
-        match *slip {
-            Slip::Glued(at) => lines[at] = lines[at].replacen(": ", ":", 1),
-            Slip::Dedented(at) => {
+        match *typo {
+            Typo::Glued(at) => lines[at] = lines[at].replacen(": ", ":", 1),
+            Typo::Dedented(at) => {
                 lines[at] = left(&lines[at]);
                 below(&good, at).for_each(|it| lines[it] = left(&lines[it]));
             }
-            Slip::Emptied(at) => below(&good, at).for_each(|it| lines[it] = left(&lines[it])),
+            Typo::Emptied(at) => below(&good, at).for_each(|it| lines[it] = left(&lines[it])),
         }
     }
     lines.join("\n") + "\n"
@@ -153,17 +153,17 @@ const HOLDERS: [&str; 6] = [
 ];
 
 #[test]
-fn the_file_has_no_fault() {
+fn the_file_has_no_error() {
     assert_eq!(faults(GOOD), []);
 }
 
 #[test]
-fn two_fields_without_a_space_are_both_mended() {
+fn two_fields_without_a_space_are_both_fixed() {
     let lines = glueable();
     let mut wrong = Vec::new();
     for (index, first) in lines.iter().enumerate() {
         for second in &lines[index..] {
-            let text = slipped(GOOD, &[Slip::Glued(*first), Slip::Glued(*second)]);
+            let text = with_typos(GOOD, &[Typo::Glued(*first), Typo::Glued(*second)]);
             if fixed(&text) != GOOD {
                 wrong.push((first + 1, second + 1, faults(&fixed(&text))));
             }
@@ -190,7 +190,7 @@ fn a_dedented_block_goes_back_without_those_behind_it() {
             let body: String = order.iter().map(|name| block(name)).collect();
             let good = format!("{head}spec:\n{body}");
             let line = good.lines().position(|line| line == *moved).unwrap();
-            let text = slipped(&good, &[Slip::Dedented(line)]);
+            let text = with_typos(&good, &[Typo::Dedented(line)]);
             let found = fixed(&text);
             if found != good {
                 let faults = faults(&text);
@@ -202,7 +202,7 @@ fn a_dedented_block_goes_back_without_those_behind_it() {
 }
 
 #[test]
-fn what_stands_beside_the_empty_field_that_takes_it_goes_below_it() {
+fn a_sibling_of_the_empty_field_that_takes_it_is_moved_below_it() {
     for holder in [
         "  run:",
         "  resources:",
@@ -210,23 +210,23 @@ fn what_stands_beside_the_empty_field_that_takes_it_goes_below_it() {
         "    env:",
         "  update:",
     ] {
-        let text = slipped(GOOD, &[Slip::Emptied(at(holder))]);
+        let text = with_typos(GOOD, &[Typo::Emptied(at(holder))]);
         assert_eq!(fixed(&text), GOOD, "{holder}: {:#?}", faults(&text));
     }
 }
 
 #[test]
-fn a_slip_in_front_of_a_dedented_block_does_not_keep_it_there() {
-    let slips = [
-        Slip::Glued(at("    team: shop")),
-        Slip::Glued(at("    tier: front")),
-        Slip::Dedented(at("  ports:")),
+fn a_typo_before_a_dedented_block_does_not_keep_it_there() {
+    let typos = [
+        Typo::Glued(at("    team: shop")),
+        Typo::Glued(at("    tier: front")),
+        Typo::Dedented(at("  ports:")),
     ];
-    assert_eq!(fixed(&slipped(GOOD, &slips)), GOOD);
+    assert_eq!(fixed(&with_typos(GOOD, &typos)), GOOD);
 }
 
 #[test]
-fn the_first_field_further_left_than_the_others_is_where_the_fault_is() {
+fn the_error_is_at_the_first_field_that_is_indented_less_than_the_others() {
     for less in [1, 2] {
         let text = GOOD.replacen(
             "  instances",
@@ -239,14 +239,14 @@ fn the_first_field_further_left_than_the_others_is_where_the_fault_is() {
     }
 }
 
-fn slip() -> impl Strategy<Value = Slip> {
+fn typo() -> impl Strategy<Value = Typo> {
     let of = |names: &'static [&'static str]| {
         prop::sample::select(names.iter().map(|name| at(name)).collect::<Vec<_>>())
     };
     prop_oneof![
-        4 => prop::sample::select(glueable()).prop_map(Slip::Glued),
-        2 => of(&BLOCKS).prop_map(Slip::Dedented),
-        1 => of(&HOLDERS).prop_map(Slip::Emptied),
+        4 => prop::sample::select(glueable()).prop_map(Typo::Glued),
+        2 => of(&BLOCKS).prop_map(Typo::Dedented),
+        1 => of(&HOLDERS).prop_map(Typo::Emptied),
     ]
 }
 
@@ -257,16 +257,16 @@ proptest! {
         ..ProptestConfig::default()
     })]
 
-    /// Of any few slips: the good file comes back, or nothing is promised that is not kept; and
-    /// what is written never has more faults than before where one slip is all there is.
+    /// For any few typos, the good file is restored or no promised fix fails. The fix of a single
+    /// typo never adds errors.
     #[test]
-    fn what_is_promised_of_several_slips_is_kept(slips in prop::collection::vec(slip(), 1..4)) {
-        let text = slipped(GOOD, &slips);
+    fn the_promised_fixes_of_several_typos_are_applied(typos in prop::collection::vec(typo(), 1..4)) {
+        let text = with_typos(GOOD, &typos);
         let found = fixed(&text);
         if found != GOOD {
             prop_assert!(promises(&found).is_empty(), "{text}\n{found}\n{:#?}", promises(&found));
         }
-        if slips.len() == 1 {
+        if typos.len() == 1 {
             prop_assert!(found == GOOD || faults(&found).len() <= faults(&text).len(), "{found}");
         }
     }

@@ -1,5 +1,5 @@
-//! Manifests and the faults that people see of them, side by side in `golden/`: `NAME.yaml`,
-//! `NAME.faults`, and `NAME.fixed` where something can be put right beyond doubt.
+//! Manifests and their errors, in `golden/`: `NAME.yaml`, `NAME.faults`, and `NAME.fixed` if there
+//! is a certain fix.
 //!
 //! `KELSON_BLESS=1 cargo test -p kelson-reconciler-core --test core golden` writes them again; read
 //! the difference before you commit it.
@@ -32,7 +32,7 @@ fn cases() -> Vec<PathBuf> {
     cases
 }
 
-/// A fault as it stands in a golden file.
+/// An error as it appears in a golden file.
 fn fault_lines(fault: &Fault) -> Vec<String> {
     let mut lines = vec![format!(
         "{}{} {}",
@@ -58,7 +58,7 @@ fn fault_lines(fault: &Fault) -> Vec<String> {
     lines
 }
 
-/// The faults of one file, as text, and their codes.
+/// The errors of one file, as text, and their codes.
 fn faults_of(path: &Path) -> (String, BTreeSet<ToldCode>) {
     let name = path.file_name().unwrap().to_str().unwrap();
     let bytes = std::fs::read(path).unwrap();
@@ -80,7 +80,7 @@ fn faults_of(path: &Path) -> (String, BTreeSet<ToldCode>) {
 }
 
 #[test]
-fn every_manifest_has_the_faults_beside_it() {
+fn every_manifest_has_the_errors_listed_beside_it() {
     let bless = std::env::var_os("KELSON_BLESS").is_some();
     let mut wrong = Vec::new();
     for path in cases() {
@@ -104,7 +104,7 @@ fn every_manifest_has_the_faults_beside_it() {
 }
 
 #[test]
-fn what_is_certain_is_written_and_nothing_else_is_touched() {
+fn certain_fixes_are_written_and_nothing_else_is_touched() {
     let bless = std::env::var_os("KELSON_BLESS").is_some();
     let mut wrong = Vec::new();
     for path in cases() {
@@ -136,7 +136,7 @@ fn what_is_certain_is_written_and_nothing_else_is_touched() {
 }
 
 #[test]
-fn what_is_promised_is_written() {
+fn promised_fixes_are_written() {
     let mut broken = Vec::new();
     for path in cases() {
         let name = path.file_name().unwrap().to_str().unwrap();

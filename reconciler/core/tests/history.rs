@@ -1,4 +1,4 @@
-//! A rewritten history: what would go is shown before a person's word lets it go.
+//! A rewritten history: the deletions are shown before a user confirms them.
 #![expect(clippy::unwrap_used, reason = "tests")]
 
 use crate::support::plans::*;
@@ -15,7 +15,7 @@ fn rewritten(loaded: &LoadedCommit, observed: &Observed, released: &[Release]) -
 }
 
 #[test]
-fn what_an_amended_commit_takes_away_is_shown_and_the_word_is_for_just_that() {
+fn the_deletions_of_an_amended_commit_are_shown_and_the_confirmation_covers_only_them() {
     let observed = accepted_all(&services(&["a", "b"]));
     let loaded = services(&["a"]);
     let plan = rewritten(&loaded, &observed, &[]);
@@ -26,7 +26,7 @@ fn what_an_amended_commit_takes_away_is_shown_and_the_word_is_for_just_that() {
     assert_eq!(deletions(&plan), [("b", Some("ForcePush"))]);
     assert_eq!(plan.to_prune().count(), 0);
     assert_eq!(summary(&plan), "1 to delete once confirmed, 1 unchanged");
-    let lines = told(&plan, &FileContents::new());
+    let lines = rendered_lines(&plan, &FileContents::new());
     assert!(
         lines.contains(&"- Service shop/b  (b.yaml:1)  waits: ForcePush".to_owned()),
         "{lines:?}"
@@ -42,7 +42,7 @@ fn what_an_amended_commit_takes_away_is_shown_and_the_word_is_for_just_that() {
 }
 
 #[test]
-fn a_deletion_that_waits_for_a_word_of_its_own_still_does() {
+fn a_deletion_that_needs_its_own_confirmation_still_does() {
     let mut observed = accepted_all(&services(&["ask", "go", "keep", "l", "m"]));
     observed.get_mut(&key("ask")).unwrap().lifecycle.prune = PrunePolicy::Confirm;
     observed.get_mut(&key("keep")).unwrap().lifecycle.prune = PrunePolicy::Never;
@@ -58,7 +58,7 @@ fn a_deletion_that_waits_for_a_word_of_its_own_still_does() {
 }
 
 #[test]
-fn with_a_fault_nothing_goes_and_the_history_is_held_all_the_same() {
+fn with_an_error_nothing_is_deleted_and_the_history_is_still_blocked() {
     let observed = accepted_all(&services(&["a", "b"]));
     let loaded = load_commit(&[("a.yaml", b"kind: [")]);
     let plan = rewritten(&loaded, &observed, &[]);
@@ -67,7 +67,7 @@ fn with_a_fault_nothing_goes_and_the_history_is_held_all_the_same() {
 }
 
 #[test]
-fn what_is_new_beside_a_fault_in_its_file_is_named() {
+fn new_objects_beside_an_error_in_their_file_are_named() {
     let whys = |plan: &Plan| -> Vec<(String, SkipReason)> {
         let lines = plan.report.iter();
         lines.map(|it| (it.object.name.clone(), it.why)).collect()

@@ -8,7 +8,7 @@ use kelson_reconciler_core::plan::{PlanContext, StepKind};
 use serde_json::{Value, json};
 
 use crate::support::plans::plan;
-use crate::support::{accepted, accepted_all, first_of, load_with, set_by_hand};
+use crate::support::{accepted, accepted_all, first_of, load_with, set_manually};
 
 fn is(attribute: &str, value: &str) -> Value {
     json!({"attribute": attribute, "is": value})
@@ -96,16 +96,16 @@ fn a_kind_with_a_bad_one_is_refused() {
         (template(&many(33)), "32"),
         (json!({"x-kelson-constraints": []}), "must be next to"),
     ] {
-        let told = compile(&schema).unwrap_err();
+        let message = compile(&schema).unwrap_err();
         assert!(
-            told.contains("kind Trainer: x-kelson-constraints") && told.contains(words),
-            "{told}"
+            message.contains("kind Trainer: x-kelson-constraints") && message.contains(words),
+            "{message}"
         );
     }
 }
 
 #[test]
-fn a_fault_of_the_manifest_is_told_at_its_place_and_both_count_towards_the_limit() {
+fn an_error_of_the_manifest_is_reported_at_its_position_and_both_count_towards_the_limit() {
     let kinds = needing("a100");
     assert!(load(&kinds, &placed(&many(31))).faults.is_empty());
     for (more, place, words) in [
@@ -123,11 +123,11 @@ fn a_fault_of_the_manifest_is_told_at_its_place_and_both_count_towards_the_limit
 }
 
 #[test]
-fn a_list_that_is_set_by_hand_gets_them_back_and_they_are_no_drift() {
+fn a_manually_set_list_gets_them_back_and_they_are_no_drift() {
     let kinds = needing("a100");
     let mut live = accepted(&first_of(&load(&kinds, "")).desired);
     let before = live.spec.value();
-    set_by_hand(&mut live, "/placement/constraints", json!([]), "alice");
+    set_manually(&mut live, "/placement/constraints", json!([]), "alice");
     let changed = kinds.validate_change("Trainer", &before, &live.spec.value());
     assert_eq!(changed.outcome, Ok(before));
     assert!(diff_manual_changes(&live, Some(&kinds)).is_empty());

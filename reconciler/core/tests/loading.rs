@@ -16,7 +16,7 @@ use serde_json::json;
 const FULL: &[u8] = include_bytes!("golden/good-full.yaml");
 
 #[test]
-fn defaults_and_quantities_have_one_form() {
+fn defaults_and_quantities_have_one_canonical_form() {
     let written = "apiVersion: kelson/v1\nkind: Service\nmetadata: {name: web}\nspec:\n  run: {command: web}\n  resources: {cpus: 0.50, memory: 1024Mi}\n  stop: {grace: 60s}\n  health: {tcp: {port: http}}\n";
     let loaded = load_commit(&[("web.yaml", written.as_bytes())]);
     assert_eq!(places(&loaded.faults), Vec::<String>::new());
@@ -71,7 +71,7 @@ fn one_bad_file_among_a_hundred_leaves_ninety_nine() {
 }
 
 #[test]
-fn two_files_with_one_identity_are_both_told_and_both_bad() {
+fn two_files_with_one_identity_are_both_reported_and_both_invalid() {
     let (a, b) = (service("web"), format!("# moved\n{}", service("web")));
     let loaded = load_commit(&[
         ("a.yaml", a.as_bytes()),
@@ -102,7 +102,7 @@ fn positions_are_right_in_a_later_document_and_with_crlf() {
 }
 
 #[test]
-fn a_field_knows_where_it_stands() {
+fn a_field_has_its_position() {
     let text = "apiVersion: kelson/v1\nkind: Service\nmetadata: {name: web}\nspec:\n  instances: 3\n  run: {command: web}\n";
     let loaded = load_commit(&[("web.yaml", text.as_bytes())]);
     let origin = first_of(&loaded).origin_of("/spec/instances");
@@ -116,7 +116,7 @@ fn a_field_knows_where_it_stands() {
 }
 
 #[test]
-fn an_empty_tree_asks_for_nothing_and_is_not_at_fault() {
+fn an_empty_tree_declares_nothing_and_has_no_error() {
     let loaded = load_commit(&[]);
     assert!(loaded.objects.is_empty() && loaded.faults.is_empty());
     let loaded = load_commit(&[
@@ -129,7 +129,7 @@ fn an_empty_tree_asks_for_nothing_and_is_not_at_fault() {
 }
 
 #[test]
-fn what_was_parsed_once_is_not_parsed_again() {
+fn a_parsed_file_is_not_parsed_again() {
     let texts: Vec<(String, String)> = (0..1000)
         .map(|n| (format!("s{n}.yaml"), service(&format!("s{n}"))))
         .collect();
@@ -209,7 +209,7 @@ fn the_aliases_of_all_documents_of_a_file_have_one_budget() {
 }
 
 #[test]
-fn a_file_of_broken_documents_ends_at_the_limit_of_faults() {
+fn a_file_of_broken_documents_stops_at_the_error_limit() {
     for broken in [
         "---\n{\n",
         "---\n<<<<<<< a\n",
@@ -219,7 +219,7 @@ fn a_file_of_broken_documents_ends_at_the_limit_of_faults() {
     ] {
         let text = broken.repeat(MAX_FILE_BYTES / broken.len());
         let loaded = load_commit(&[("x.yaml", text.as_bytes())]);
-        // Some of them are told at one place, and once.
+        // Some of them are reported at one position, and once.
         assert!(
             (500..=MAX_DIAGNOSTICS).contains(&loaded.faults.len()),
             "{broken:?}"
@@ -229,7 +229,7 @@ fn a_file_of_broken_documents_ends_at_the_limit_of_faults() {
 }
 
 #[test]
-fn what_comes_through_an_alias_is_told_at_both_places_by_a_framework_too() {
+fn a_framework_error_in_an_aliased_value_is_reported_at_both_positions() {
     let text = "apiVersion: kelson/v1\nkind: Service\nmetadata: {name: &name web}\nspec:\n  \
                 run: {command: *name}\n";
     let loaded = load_commit(&[("web.yaml", text.as_bytes())]);
@@ -243,7 +243,7 @@ fn what_comes_through_an_alias_is_told_at_both_places_by_a_framework_too() {
 }
 
 #[test]
-fn more_faults_than_are_listed_end_with_their_number() {
+fn a_truncated_list_of_errors_ends_with_their_number() {
     let texts: Vec<(String, String)> = (0..1200)
         .map(|n| {
             (
@@ -292,7 +292,7 @@ fn a_file_that_cannot_be_read_is_bad_and_is_asked_for_again() {
 }
 
 #[test]
-fn what_a_framework_refuses_is_told_at_its_place_and_its_file_is_bad() {
+fn a_framework_error_is_reported_at_its_position_and_invalidates_its_file() {
     let text = service("web");
     let mut loaded = load_commit(&[
         ("web.yaml", text.as_bytes()),
@@ -312,7 +312,7 @@ fn what_a_framework_refuses_is_told_at_its_place_and_its_file_is_bad() {
 }
 
 #[test]
-fn a_kind_of_a_framework_that_comes_with_the_commit_waits_and_is_no_fault() {
+fn a_kind_of_a_framework_in_the_same_commit_waits_and_is_no_error() {
     let framework = "apiVersion: kelson/v1\nkind: Framework\nmetadata: {name: birds}\nspec: {component: {path: site/index.html}}\n";
     let flock = "apiVersion: kelson/v1\nkind: Flock\nmetadata: {name: geese}\nspec: {birds: 3}\n";
     let loaded = resolved(load_commit(&[
@@ -426,7 +426,7 @@ fn the_order_of_files_does_not_matter() {
 }
 
 #[test]
-fn faults_before_a_syntax_error_are_told_with_it() {
+fn errors_before_a_syntax_error_are_reported_with_it() {
     let text = format!("{}  instnaces: 2\n---\nkind: [\n", service("a"));
     let loaded = load_commit(&[("x.yaml", text.as_bytes())]);
     assert_eq!(codes(&loaded.faults), [Code::UnknownField, Code::Syntax]);
@@ -470,9 +470,9 @@ fn the_built_in_service_takes_the_manifest_of_the_contract() {
     let spec = &first_of(&loaded).desired.spec.value();
     assert!(kelson_model::template::TaskTemplate::from_spec(spec, "").is_ok());
     assert_eq!(&kinds.normalise("Service", spec).unwrap(), spec);
-    let slip = String::from_utf8_lossy(FULL).replace("failures: 3", "failure: 3");
+    let typo = String::from_utf8_lossy(FULL).replace("failures: 3", "failure: 3");
     let loaded = load_with(
-        &[("web.yaml", slip.as_bytes())],
+        &[("web.yaml", typo.as_bytes())],
         &kinds,
         &mut ParseCache::default(),
     );
@@ -528,7 +528,7 @@ fn the_configuration_of_a_framework_is_checked_by_its_own_schema() {
 }
 
 #[test]
-fn a_framework_serves_its_own_namespaces_and_objects_stand_in_them() {
+fn a_framework_serves_its_own_namespaces_and_their_objects() {
     let description = Description {
         name: "birds".to_owned(),
         version: "1".to_owned(),
@@ -575,7 +575,7 @@ fn a_framework_serves_its_own_namespaces_and_objects_stand_in_them() {
     let greedy = framework("data, shop");
     let found = faults(&[("f.yaml", greedy.as_bytes())]);
     assert_eq!(places(&found), ["K0118 f.yaml:6:22"]);
-    // What the commit says of its framework counts, not how it stands.
+    // The framework's definition in the commit counts, not its current state.
     let narrow = framework("data/south");
     let found = faults(&[
         ("f.yaml", narrow.as_bytes()),
@@ -585,7 +585,7 @@ fn a_framework_serves_its_own_namespaces_and_objects_stand_in_them() {
 }
 
 #[test]
-fn a_framework_with_the_name_of_another_is_at_fault_and_decides_nothing() {
+fn a_framework_with_a_duplicate_name_is_an_error_and_has_no_effect() {
     let description = Description {
         name: "birds".to_owned(),
         version: "1".to_owned(),
@@ -630,7 +630,7 @@ fn a_framework_with_the_name_of_another_is_at_fault_and_decides_nothing() {
         found[0].message,
         "framework \"birds\" already exists, in namespace data; framework names are unique in the cluster"
     );
-    // None of git has the name of one in the box, wherever it is.
+    // No framework from git may have the name of a built-in one, in any namespace.
     let found = faults(&standing(true));
     assert_eq!(
         places(&found),
@@ -642,26 +642,26 @@ fn a_framework_with_the_name_of_another_is_at_fault_and_decides_nothing() {
 }
 
 #[test]
-fn a_line_where_a_program_belongs_is_advice_and_no_fault() {
+fn a_command_line_in_place_of_a_program_is_a_warning_and_no_error() {
     let run = |run: &str| {
         let text = service("web").replace("{command: web}", run);
         let loaded = load_commit(&[("web.yaml", text.as_bytes())]);
         assert_eq!(places(&loaded.faults), Vec::<String>::new(), "{text}");
         object_warnings(first_of(&loaded))
     };
-    let told = run("{command: sleep 100 && echo hi}");
-    assert_eq!(told.len(), 1, "{told:?}");
+    let output = run("{command: sleep 100 && echo hi}");
+    assert_eq!(output.len(), 1, "{output:?}");
     assert_eq!(
-        told[0].message,
+        output[0].message,
         "spec.run.command is \"sleep 100 && echo hi\", and the whole string is used as the \
          program name"
     );
     assert_eq!(
-        told[0].hint,
+        output[0].hint,
         "write `command: sh` and `args: [\"-c\", \"sleep 100 && echo hi\"]`"
     );
-    let told = run("{command: python3 -m http.server}");
-    assert!(told[0].hint.contains(r#"`args: ["-m", "http.server"]`"#));
+    let output = run("{command: python3 -m http.server}");
+    assert!(output[0].hint.contains(r#"`args: ["-m", "http.server"]`"#));
     assert_eq!(run("{command: web, args: [a b]}"), []);
     assert_eq!(
         run("{command: my tool, files: [{path: my tool, content: x}]}"),
@@ -670,7 +670,7 @@ fn a_line_where_a_program_belongs_is_advice_and_no_fault() {
 }
 
 #[test]
-fn a_long_text_that_is_named_often_is_a_bomb_too() {
+fn a_long_string_that_is_aliased_often_is_a_bomb_too() {
     let (long, aliases) = ("x".repeat(256_000), "*a, ".repeat(100));
     let text = service("web") + &format!("a: &a {long}\nb: [{aliases}]\n");
     let loaded = load_commit(&[("web.yaml", text.as_bytes())]);

@@ -1,4 +1,4 @@
-//! Namespaces that are declared: what is guaranteed in one fits it.
+//! Declared namespaces: the guarantees in one must fit it.
 #![expect(clippy::indexing_slicing, reason = "tests")]
 #![expect(clippy::unwrap_used, reason = "tests")]
 
@@ -33,7 +33,7 @@ fn checked(all: &[(&str, &str, &str)]) -> LoadedCommit {
 }
 
 #[test]
-fn guarantees_that_fit_what_stands_around_them_are_good() {
+fn guarantees_that_fit_their_parent_are_valid() {
     let loaded = checked(&[
         (
             "default",
@@ -46,7 +46,7 @@ fn guarantees_that_fit_what_stands_around_them_are_good() {
             "{guarantee: {cpus: 4, memory: 20Gi}, weight: 3}",
         ),
         ("shop", "search", "{guarantee: {cpus: 6.0}}"),
-        // Nothing is said of what is around it.
+        // Its parent is not declared.
         ("data", "lake", "{guarantee: {cpus: 100}}"),
     ]);
     assert_eq!(places(&loaded.faults), Vec::<String>::new());
@@ -56,11 +56,11 @@ fn guarantees_that_fit_what_stands_around_them_are_good() {
 }
 
 #[test]
-fn what_is_guaranteed_beyond_what_there_is_to_give_is_told_with_the_numbers() {
+fn an_excessive_guarantee_is_reported_with_the_numbers() {
     let loaded = checked(&[
         ("default", "shop", "{guarantee: {cpus: 10}}"),
         ("shop", "checkout", "{guarantee: {cpus: 7}}"),
-        // One in between says nothing of cpus.
+        // One in between does not set cpus.
         ("shop", "search", "{limit: {memory: 1Gi}}"),
         ("shop/search", "index", "{guarantee: {cpus: 5}}"),
         (
@@ -92,7 +92,7 @@ fn what_is_guaranteed_beyond_what_there_is_to_give_is_told_with_the_numbers() {
 }
 
 #[test]
-fn a_namespace_that_has_something_reserved_goes_only_once_a_person_has_confirmed() {
+fn a_namespace_with_a_reservation_is_deleted_only_after_confirmation() {
     let reserving = "{reservations: [{name: db, agents: 3, constraints: [{attribute: disk, is: ssd}], resources: {cpus: 4.0}}]}";
     let loaded = checked(&[
         ("default", "data", "{weight: 2}"),
@@ -111,27 +111,27 @@ fn a_namespace_that_has_something_reserved_goes_only_once_a_person_has_confirmed
 }
 
 #[test]
-fn a_limit_that_is_lowered_below_what_is_held_is_warned_of() {
+fn a_limit_lowered_below_usage_gives_a_warning() {
     let limited = |cpus: u32| {
         let spec = format!("{{limit: {{cpus: {cpus}}}}}");
         checked(&[("default", "shop", &spec)])
     };
-    let said = "namespace shop uses 3 cpus, and would be limited to 2 cpus";
-    for (before, after, expected) in [(5, 2, Some(said)), (5, 3, None), (1, 2, None)] {
+    let reported = "namespace shop uses 3 cpus, and would be limited to 2 cpus";
+    for (before, after, expected) in [(5, 2, Some(reported)), (5, 3, None), (1, 2, None)] {
         let now = json!([{"name": "shop", "weight": 1, "guarantee": {},
             "limit": {"cpus": format!("{before}")},
             "used": {"cpus": "3", "memory": "0", "disk": "0"}}]);
         let now: Vec<NamespaceView> = serde_json::from_value(now).unwrap();
         let loaded = limited(after);
         let plan = plan_in(&loaded, &accepted_all(&limited(before)), &[], false);
-        let told = lowered_limits(&plan, &loaded, &now);
-        assert_eq!(told.first().map(|it| it.message.as_str()), expected);
-        assert!(told.iter().all(|it| !it.is_blocking()));
+        let warned = lowered_limits(&plan, &loaded, &now);
+        assert_eq!(warned.first().map(|it| it.message.as_str()), expected);
+        assert!(warned.iter().all(|it| !it.is_blocking()));
     }
 }
 
 #[test]
-fn a_limit_that_is_enforced_from_now_on_is_warned_of_as_one_that_ends_tasks() {
+fn a_newly_enforced_limit_gives_a_warning_about_evictions() {
     let before = checked(&[("default", "shop", "{limit: {cpus: 2}}")]);
     let spec = before.objects.iter().next().unwrap().desired.spec.value();
     assert_eq!(spec.get("enforceLimit"), None, "no digest has changed");
@@ -140,12 +140,12 @@ fn a_limit_that_is_enforced_from_now_on_is_warned_of_as_one_that_ends_tasks() {
         "used": {"cpus": "3", "memory": "0", "disk": "0"}}]);
     let now: Vec<NamespaceView> = serde_json::from_value(now).unwrap();
     let plan = plan_in(&after, &accepted_all(&before), &[], false);
-    let told = lowered_limits(&plan, &after, &now);
-    assert!(told.first().unwrap().hint.contains("will be evicted"));
+    let warned = lowered_limits(&plan, &after, &now);
+    assert!(warned.first().unwrap().hint.contains("will be evicted"));
 }
 
 #[test]
-fn a_reservation_that_could_not_be_kept_is_a_fault() {
+fn an_unsatisfiable_reservation_is_an_error() {
     let codes_of = |reservations: &str| {
         let spec = format!("{{reservations: [{reservations}]}}");
         codes(&checked(&[("default", "shop", &spec)]).faults)
@@ -159,31 +159,31 @@ fn a_reservation_that_could_not_be_kept_is_a_fault() {
 }
 
 #[test]
-fn no_more_is_reserved_than_the_limit_of_the_namespace_or_of_one_around_it() {
+fn a_reservation_cannot_exceed_the_limit_of_its_namespace_or_an_ancestor() {
     let kept = "reservations: [{name: db, agents: 2, resources: {cpus: 2}}, {name: web, resources: {cpus: 1}}]";
     for (own, around, at_fault) in [(5, 5, None), (4, 5, Some("shop/db")), (5, 4, Some("shop"))] {
         let own = format!("{{limit: {{cpus: {own}}}, {kept}}}");
         let around = format!("{{limit: {{cpus: {around}}}}}");
         let loaded = checked(&[("default", "shop", &around), ("shop", "db", &own)]);
-        let told: Vec<String> = loaded.faults.iter().map(|it| it.message.clone()).collect();
+        let reported: Vec<String> = loaded.faults.iter().map(|it| it.message.clone()).collect();
         let expected = at_fault.map(|it| {
             format!("namespace {it} is limited to 4 cpus, but reservations of shop/db total 5 cpus")
         });
-        assert_eq!(told, Vec::from_iter(expected));
+        assert_eq!(reported, Vec::from_iter(expected));
     }
 }
 
 #[test]
-fn what_is_reserved_in_several_namespaces_counts_together_against_a_limit_around_them() {
+fn reservations_of_several_namespaces_count_together_against_a_parent_limit() {
     let kept = "{reservations: [{name: db, resources: {cpus: 3}}]}";
     let loaded = checked(&[
         ("default", "shop", "{limit: {cpus: 5}}"),
         ("shop", "db", kept),
         ("shop", "web", kept),
     ]);
-    let told: Vec<&str> = loaded.faults.iter().map(|it| it.message.as_str()).collect();
+    let reported: Vec<&str> = loaded.faults.iter().map(|it| it.message.as_str()).collect();
     let each = "namespace shop is limited to 5 cpus, but its reservations total 6 cpus";
-    assert_eq!(told, [each; 2]);
+    assert_eq!(reported, [each; 2]);
 }
 
 #[test]
@@ -195,16 +195,16 @@ fn ports_are_neither_limited_nor_guaranteed_nor_reserved() {
     ] {
         let faults = checked(&[("default", "shop", spec)]).faults;
         assert_eq!(codes(&faults), [Code::UnknownField], "{spec}");
-        let told = format!("{faults:?}");
+        let message = format!("{faults:?}");
         assert!(
-            told.contains("ports are not a countable resource"),
-            "{told}"
+            message.contains("ports are not a countable resource"),
+            "{message}"
         );
     }
 }
 
 #[test]
-fn a_slip_in_the_name_of_a_resource_says_which_was_meant() {
+fn a_typo_in_the_name_of_a_resource_gets_a_suggestion() {
     for (name, meant) in [("gpu", "gpus"), ("mem", "memory")] {
         let spec = format!("{{limit: {{{name}: 1}}}}");
         let faults = checked(&[("default", "shop", &spec)]).faults;
@@ -213,7 +213,7 @@ fn a_slip_in_the_name_of_a_resource_says_which_was_meant() {
 }
 
 #[test]
-fn no_amount_gets_through_that_is_negative_or_more_than_there_can_be() {
+fn a_negative_or_oversized_amount_is_rejected() {
     for amount in [
         "cpus: -1",
         "cpus: 1000001",
@@ -242,20 +242,20 @@ fn no_amount_gets_through_that_is_negative_or_more_than_there_can_be() {
 }
 
 #[test]
-fn a_path_as_a_name_says_what_to_write() {
+fn a_path_as_a_name_gets_a_hint() {
     let text = namespace("default", "shop/checkout", "{}");
     let faults = load_commit(&[("a.yaml", text.as_bytes())]).faults;
     assert_eq!(faults[0].hint, "write `name: checkout, namespace: shop`");
 }
 
 #[test]
-fn a_namespace_that_is_too_deep_is_none() {
+fn a_namespace_that_is_too_deep_is_rejected() {
     let loaded = checked(&[("a/b/c/d/e/f/g/h", "i", "{weight: 2}")]);
     assert_eq!(codes(&loaded.faults), [Code::BadName]);
 }
 
 #[test]
-fn a_priority_is_held_against_what_its_namespace_may_use() {
+fn a_priority_is_checked_against_the_maximum_of_its_namespace() {
     let description = Description {
         name: "jobs".to_owned(),
         version: "1".to_owned(),

@@ -67,13 +67,13 @@ fn a_plan_after_a_completed_apply_is_empty() {
 }
 
 #[test]
-fn a_changed_field_is_told_with_both_values_and_its_line() {
+fn a_changed_field_is_reported_with_both_values_and_its_line() {
     let text = "apiVersion: kelson/v1\nkind: Service\nmetadata: {name: web, namespace: shop}\nspec:\n  instances: 5\n  run: {command: web}\n";
     let loaded = load_commit(&[("web.yaml", text.as_bytes())]);
     let mut observed = accepted_all(&services(&["web"]));
     with_instances(observed.get_mut(&key("web")).unwrap(), 3);
     let plan = plan_of(&loaded, &observed);
-    let lines = told(&plan, &FileContents::new());
+    let lines = rendered_lines(&plan, &FileContents::new());
     assert_eq!(
         lines,
         ["~ Service shop/web  spec.instances 3 → 5  (web.yaml:5)"]
@@ -90,11 +90,11 @@ spec:
 ";
 
 #[test]
-fn a_new_object_is_told_with_the_fields_that_its_manifest_spells_out() {
+fn a_new_object_is_reported_with_the_fields_that_its_manifest_sets() {
     let loaded = load_commit(&[("web.yaml", WITH_PORTS.as_bytes())]);
     let plan = plan_of(&loaded, &Observed::new());
     assert_eq!(
-        told(&plan, &FileContents::new()),
+        rendered_lines(&plan, &FileContents::new()),
         [
             "+ Service shop/web  (web.yaml:1)",
             "+   spec.ports[http].name http",
@@ -105,7 +105,7 @@ fn a_new_object_is_told_with_the_fields_that_its_manifest_spells_out() {
 }
 
 #[test]
-fn a_port_is_told_by_its_name_wherever_it_stands_in_the_list() {
+fn a_port_is_identified_by_its_name_at_any_position_in_the_list() {
     let observed = accepted_all(&load_commit(&[("web.yaml", WITH_PORTS.as_bytes())]));
     let text = WITH_PORTS.replace(
         "[{name: http}]",
@@ -113,7 +113,7 @@ fn a_port_is_told_by_its_name_wherever_it_stands_in_the_list() {
     );
     let plan = plan_of(&load_commit(&[("web.yaml", text.as_bytes())]), &observed);
     assert_eq!(
-        told(&plan, &FileContents::new()),
+        rendered_lines(&plan, &FileContents::new()),
         [
             "~ Service shop/web  (web.yaml:1)",
             "~   spec.ports[admin] (none) → {\"name\":\"admin\"}  (web.yaml:6)",
@@ -123,7 +123,7 @@ fn a_port_is_told_by_its_name_wherever_it_stands_in_the_list() {
 }
 
 #[test]
-fn long_values_are_cut_around_the_place_where_they_part() {
+fn long_values_are_truncated_around_their_first_difference() {
     let long = |end: &str| {
         WITH_PORTS.replace("command: web", &format!("command: {}{end}", "x".repeat(60)))
     };
@@ -133,13 +133,13 @@ fn long_values_are_cut_around_the_place_where_they_part() {
         &observed,
     );
     assert_eq!(
-        told(&plan, &FileContents::new()),
+        rendered_lines(&plan, &FileContents::new()),
         ["~ Service shop/web  spec.run.command …xxxxxxxxxxx-old → …xxxxxxxxxxx-new  (web.yaml:5)"]
     );
 }
 
 #[test]
-fn a_changed_file_is_told_as_the_lines_that_changed() {
+fn a_changed_file_is_reported_as_its_changed_lines() {
     let with = |content: &str| {
         WITH_PORTS.replace(
             "args: [a, b]",
@@ -155,7 +155,7 @@ fn a_changed_file_is_told_as_the_lines_that_changed() {
         &observed,
     );
     assert_eq!(
-        told(&plan, &FileContents::new()),
+        rendered_lines(&plan, &FileContents::new()),
         [
             "~ Service shop/web  (web.yaml:1)",
             "~   spec.run.files[a.txt].content  (web.yaml:5)",
@@ -165,7 +165,7 @@ fn a_changed_file_is_told_as_the_lines_that_changed() {
             "    + five",
         ]
     );
-    // A file of the commit is known by its digest, and its text by whoever has it.
+    // A file of the commit is identified by its digest; its text is optional.
     let mut plan = plan;
     for field in plan.steps.iter_mut().flat_map(|step| &mut step.fields) {
         field.before = Some(json!("sha256:1"));
@@ -175,9 +175,9 @@ fn a_changed_file_is_told_as_the_lines_that_changed() {
         ("sha256:1".to_owned(), "a\nb\n".to_owned()),
         ("sha256:2".to_owned(), "a\nc\n".to_owned()),
     ]);
-    let lines = told(&plan, &texts);
+    let lines = rendered_lines(&plan, &texts);
     assert!(lines.contains(&"    - b".to_owned()), "{lines:?}");
-    assert_eq!(told(&plan, &FileContents::new()).len(), 1);
+    assert_eq!(rendered_lines(&plan, &FileContents::new()).len(), 1);
 }
 
 #[test]
@@ -221,14 +221,14 @@ fn frameworks_come_first_and_go_last() {
 }
 
 #[test]
-fn a_framework_that_goes_before_its_objects_is_told_to_stay_for_them() {
+fn removing_a_framework_before_its_objects_is_reported() {
     let framework = "apiVersion: kelson/v1\nkind: Framework\nmetadata: {name: service}\nspec: {component: {path: site/index.html}}\n";
     let before = resolved(load_commit(&[
         ("f.yaml", framework.as_bytes()),
         ("a.yaml", service("a").as_bytes()),
     ]));
     let (observed, kinds) = (accepted_all(&before), kinds());
-    let told = |names: &[&str]| {
+    let kept = |names: &[&str]| {
         let context = PlanContext {
             source: "dev",
             kinds: Some(&kinds),
@@ -238,8 +238,8 @@ fn a_framework_that_goes_before_its_objects_is_told_to_stay_for_them() {
         assert_eq!(kinds_of(&plan).last().unwrap().1, "service");
         whys(&plan)
     };
-    assert_eq!(told(&["a"]), [("service".to_owned(), SkipReason::InUse)]);
-    assert_eq!(told(&[]), []);
+    assert_eq!(kept(&["a"]), [("service".to_owned(), SkipReason::InUse)]);
+    assert_eq!(kept(&[]), []);
 }
 
 #[test]
@@ -300,7 +300,7 @@ fn an_object_with_an_invalid_manifest_is_not_reported_as_undeclared() {
 }
 
 #[test]
-fn an_empty_tree_is_held_its_deletions_are_shown_and_a_confirmation_of_just_that_releases_it() {
+fn an_empty_tree_is_blocked_shows_its_deletions_and_needs_exactly_that_confirmation() {
     let observed = accepted_all(&services(&["a", "b"]));
     let loaded = load_commit(&[]);
     let plan = plan_of(&loaded, &observed);
@@ -372,7 +372,7 @@ fn each_hold_of_a_revision_is_released_by_itself() {
 }
 
 #[test]
-fn what_recent_revisions_took_away_counts_with_what_this_one_does() {
+fn the_deletions_of_recent_revisions_count_with_those_of_this_one() {
     let observed = accepted_all(&services(&["a", "b", "c", "d"]));
     let loaded = services(&["a", "b", "c"]);
     let (newest, applied) = (revision('b'), revision('a'));
@@ -418,7 +418,7 @@ fn the_last_object_of_one_may_go() {
 }
 
 #[test]
-fn a_held_revision_says_what_else_waits_with_it() {
+fn a_blocked_revision_lists_what_else_waits_with_it() {
     let observed = accepted_all(&services(&["a", "b", "c", "d", "e", "f"]));
     let loaded = services(&["a", "b", "new"]);
     let plan = plan_of(&loaded, &observed);
@@ -499,10 +499,10 @@ fn a_size_of_a_volume_that_was_mistyped_can_be_taken_back() {
 }
 
 #[test]
-fn a_change_by_hand_is_undone_or_reported_as_the_object_says() {
+fn a_manual_change_is_reverted_or_reported_as_the_object_specifies() {
     let loaded = services(&["web"]);
     let mut observed = accepted_all(&loaded);
-    set_by_hand(
+    set_manually(
         observed.get_mut(&key("web")).unwrap(),
         "/instances",
         json!(7),
@@ -526,7 +526,7 @@ fn a_change_by_hand_is_undone_or_reported_as_the_object_says() {
         DriftPolicy::Report
     );
     let mut observed = accepted_all(&loaded);
-    set_by_hand(
+    set_manually(
         observed.get_mut(&key("web")).unwrap(),
         "/instances",
         json!(7),
@@ -535,7 +535,7 @@ fn a_change_by_hand_is_undone_or_reported_as_the_object_says() {
     let left = plan_of(&loaded, &observed);
     assert!(left.is_empty());
     assert_eq!(whys(&left), [("web".to_owned(), SkipReason::DriftReported)]);
-    // A commit that changes the object is applied whatever was done by hand.
+    // A commit that changes the object is applied regardless of manual changes.
     let changed = text.replace("command: web", "command: other");
     let loaded = load_commit(&[("web.yaml", changed.as_bytes())]);
     let plan = plan_of(&loaded, &observed);
@@ -543,12 +543,12 @@ fn a_change_by_hand_is_undone_or_reported_as_the_object_says() {
 }
 
 #[test]
-fn another_spelling_by_hand_is_no_change_and_git_s_spelling_is_recorded_again() {
+fn a_manual_respelling_is_no_change_and_the_spelling_of_git_is_recorded_again() {
     let loaded = services(&["web"]);
     let mut observed = accepted_all(&loaded);
     let live = observed.get_mut(&key("web")).unwrap();
     let memory = live.spec.pointer("/resources/memory").unwrap();
-    set_by_hand(live, "/resources/memory", json!("131072Ki"), "alice");
+    set_manually(live, "/resources/memory", json!("131072Ki"), "alice");
     let live = observed[&key("web")].clone();
     let kinds = kinds();
     let normal = kinds.normalise("Service", &live.spec.value()).unwrap();
@@ -564,7 +564,7 @@ fn another_spelling_by_hand_is_no_change_and_git_s_spelling_is_recorded_again() 
 }
 
 #[test]
-fn a_plan_that_nobody_reads_has_the_same_steps_without_the_fields_of_what_is_new() {
+fn a_plan_without_details_has_the_same_steps_and_omits_the_fields_of_new_objects() {
     let loaded = services(&["web"]);
     let steps = |is_unread| {
         let context = PlanContext {
@@ -579,11 +579,11 @@ fn a_plan_that_nobody_reads_has_the_same_steps_without_the_fields_of_what_is_new
 }
 
 #[test]
-fn git_saying_what_was_set_by_hand_settles_it() {
+fn a_commit_that_matches_a_manual_change_settles_it() {
     let text = service("web").replace("spec:\n", "spec:\n  instances: 7\n");
     let mut observed = accepted_all(&services(&["web"]));
     let live = observed.get_mut(&key("web")).unwrap();
-    set_by_hand(live, "/instances", json!(7), "alice");
+    set_manually(live, "/instances", json!(7), "alice");
     let loaded = load_commit(&[("web.yaml", text.as_bytes())]);
     let plan = plan_of(&loaded, &observed);
     assert_eq!(kinds_of(&plan), [(StepKind::Move, "web".to_owned())]);
@@ -591,7 +591,7 @@ fn git_saying_what_was_set_by_hand_settles_it() {
 }
 
 #[test]
-fn another_default_of_a_kind_changes_what_is_asked_and_not_what_was_written() {
+fn a_changed_default_of_a_kind_changes_the_desired_and_not_the_written_spec() {
     let texts = |manifest: &str| load_commit(&[("web.yaml", manifest.as_bytes())]);
     let written = |loaded: &LoadedCommit| first_of(loaded).desired.written.clone().unwrap();
     let plain = service("web");
@@ -707,7 +707,7 @@ proptest! {
     }
 
     #[test]
-    fn no_text_makes_reading_fail_in_another_way_than_by_faults(text in "[ -~\n\t\u{85}\u{e9}]{0,200}") {
+    fn any_input_is_either_read_or_reported_as_errors(text in "[ -~\n\t\u{85}\u{e9}]{0,200}") {
         let loaded = load_commit(&[("any.yaml", text.as_bytes())]);
         prop_assert!(loaded.objects.is_empty());
     }

@@ -41,7 +41,7 @@ impl Case {
         }
     }
 
-    fn is_told_as(&self, name: &str) {
+    fn assert_golden(&self, name: &str) {
         let revision = revision('b');
         let found = markdown(&[Review {
             revision: Some(&revision),
@@ -122,8 +122,8 @@ fn a_usual_change() -> Case {
 }
 
 #[test]
-fn a_change_is_told_with_its_verdict_first_and_what_follows_for_tasks() {
-    a_usual_change().is_told_as("change.md");
+fn a_change_is_reported_with_its_verdict_first_and_its_effect_on_tasks() {
+    a_usual_change().assert_golden("change.md");
 }
 
 #[test]
@@ -134,23 +134,23 @@ fn where_nothing_changes_the_comment_is_short() {
         plan,
         ..Case::default()
     };
-    case.is_told_as("nothing.md");
+    case.assert_golden("nothing.md");
 }
 
 #[test]
-fn a_hold_says_why_and_what_releases_it() {
+fn a_hold_gives_its_reason_and_how_to_release_it() {
     let before = accepted_all(&services(&["a", "b", "c", "d", "e", "f", "g", "h"]));
     let case = Case {
         plan: plan_in(&services(&["a"]), &before, &[], false),
         ..Case::default()
     };
-    case.is_told_as("held.md");
+    case.assert_golden("held.md");
 }
 
 #[test]
-fn errors_stand_with_their_lines_and_apart_from_what_policies_deny() {
-    let slip = service("web") + "  instnaces: 3\n";
-    let loaded = load_commit(&[("web.yaml", slip.as_bytes())]);
+fn errors_appear_with_their_lines_and_apart_from_policy_denials() {
+    let typo = service("web") + "  instnaces: 3\n";
+    let loaded = load_commit(&[("web.yaml", typo.as_bytes())]);
     let denied = Fault::for_file(
         Code::PolicyDenies,
         "db.yaml",
@@ -162,7 +162,7 @@ fn errors_stand_with_their_lines_and_apart_from_what_policies_deny() {
         plan: plan_in(&loaded, &accepted_all(&services(&["web"])), &[], false),
         ..Case::default()
     };
-    case.is_told_as("errors.md");
+    case.assert_golden("errors.md");
 }
 
 #[test]
@@ -188,7 +188,7 @@ fn cut_connections_and_unchecked_agents_are_in_the_verdict_and_the_comment() {
     }
 }
 
-/// So many of everything, each with this text wherever a commit or a scheduler has its say.
+/// This many of everything, with this string in each field that a commit or a scheduler controls.
 fn filled(count: usize, text: &str) -> Case {
     let mut case = Case::default();
     let mut preview = Preview::default();
@@ -222,7 +222,7 @@ fn filled(count: usize, text: &str) -> Case {
 }
 
 #[test]
-fn of_ten_thousand_objects_a_forge_is_given_what_it_takes_and_the_rest_is_counted() {
+fn a_comment_on_ten_thousand_objects_fits_the_forge_and_counts_the_rest() {
     for (count, text) in [(10_000, "web".to_owned()), (300, "日\u{202e}".repeat(300))] {
         let case = filled(count, &text);
         let comment = markdown(&[case.review()]);
@@ -239,7 +239,7 @@ fn of_ten_thousand_objects_a_forge_is_given_what_it_takes_and_the_rest_is_counte
 }
 
 #[test]
-fn what_others_have_written_never_leaves_its_block_nor_begins_a_line() {
+fn untrusted_text_never_leaves_its_block_nor_begins_a_line() {
     for text in [
         "\n```\n@EVIL",
         "\r```\r/merge EVIL",
@@ -271,10 +271,10 @@ fn what_others_have_written_never_leaves_its_block_nor_begins_a_line() {
 }
 
 #[test]
-fn remarks_stand_at_the_manifest_that_brings_them_about_and_warnings_come_first() {
+fn annotations_are_at_the_manifest_that_causes_them_and_warnings_come_first() {
     let case = a_usual_change();
     let remarks = plan_annotations(case.review());
-    let told = remarks.iter().map(|it| {
+    let reported = remarks.iter().map(|it| {
         let file = it.origin.map(|origin| origin.file.as_str());
         (it.title, it.is_warning, file)
     });
@@ -285,11 +285,11 @@ fn remarks_stand_at_the_manifest_that_brings_them_about_and_warnings_come_first(
         ("Created", false, Some("cart.yaml")),
         ("Changed", false, Some("web.yaml")),
     ];
-    assert_eq!(told.collect::<Vec<_>>()[..5], expected);
+    assert_eq!(reported.collect::<Vec<_>>()[..5], expected);
 }
 
 #[test]
-fn a_template_is_filled_once_and_one_with_a_slip_is_refused() {
+fn a_template_is_filled_once_and_one_with_a_typo_is_refused() {
     let change = json!({"object": key("web"), "operation": "changed", "generation": 2});
     let happening = json!({"number": 7, "index": 9, "at": "2026-01-02T03:04:05Z",
         "by": {"actor": "ann", "via": "git"}, "source": "dev", "revision": revision('b'),

@@ -1,5 +1,5 @@
-//! What is written from the schemas: the one for editors, and the reference; what the built-in kind
-//! says by its own; and what those beside the scheduler API tell authors of others.
+//! What is generated from the schemas: the one for editors, and the reference. Also the schema of
+//! the built-in kind, and those published with the scheduler API.
 #![expect(clippy::unwrap_used, clippy::indexing_slicing, reason = "tests")]
 
 use crate::support::{first_of, kinds, load_with};
@@ -78,7 +78,7 @@ fn framework(kind: &str, schema: Value) -> Description {
 }
 
 #[test]
-fn a_kind_that_cannot_be_used_is_told_and_leaves_the_others() {
+fn an_unusable_kind_is_reported_and_does_not_affect_the_others() {
     let bad = framework("Flock", json!({"type": "flock"}));
     let remote = framework("Swarm", json!({"$ref": "https://example.com/schema.json"}));
     let taken = framework("Framework", json!({"type": "object"}));
@@ -126,7 +126,7 @@ fn a_kind_that_cannot_be_used_is_told_and_leaves_the_others() {
 }
 
 #[test]
-fn defaults_that_hold_each_other_end() {
+fn recursive_defaults_terminate() {
     let twin = json!({"$ref": "#/$defs/twin", "default": {}});
     let schema = json!({
         "type": "object", "properties": {"spec": twin},
@@ -162,14 +162,14 @@ fn no_default_of_a_framework_gives_a_task_a_secret_that_its_manifest_does_not_na
     let commit = [("a.yaml", text.as_bytes())];
     let loaded = load_with(&commit, &kinds, &mut ParseCache::default());
     assert_eq!(loaded.faults, []);
-    let by_hand = kinds.normalise("Herd", &spec).unwrap();
+    let manual = kinds.normalise("Herd", &spec).unwrap();
     spec["run"]["env"]["PLAIN"] = json!("stays");
     assert_eq!(first_of(&loaded).desired.spec.value(), spec);
-    assert_eq!(by_hand, spec);
+    assert_eq!(manual, spec);
 }
 
 #[test]
-fn a_value_set_by_hand_takes_its_canonical_form_or_is_refused() {
+fn a_manually_set_value_takes_its_canonical_form_or_is_refused() {
     let kinds = kinds();
     let spec = json!({"run": {"command": "web"}, "resources": {"cpus": 0.50, "memory": "1024Mi"}});
     let normal = kinds.normalise("Service", &spec).unwrap();
@@ -203,7 +203,7 @@ fn a_value_set_by_hand_takes_its_canonical_form_or_is_refused() {
 }
 
 #[test]
-fn a_resource_may_have_any_name_that_is_no_slip_in_a_known_one() {
+fn a_resource_may_have_any_name_that_is_no_typo_of_a_known_one() {
     let kinds = kinds();
     let with = |name: &str, amount: Value| {
         let mut spec = json!({"run": {"command": "web"}, "resources": {}});
@@ -258,7 +258,7 @@ fn a_number_that_no_file_spells_has_the_form_that_a_file_gives_it() {
 }
 
 #[test]
-fn a_change_is_judged_by_what_it_adds_to_what_was_wrong_before() {
+fn a_change_is_judged_by_the_errors_that_it_adds() {
     let schema = json!({"type": "object", "additionalProperties": false, "properties": {
         "count": {"type": "integer", "minimum": 0}, "size": {"type": "string", "format": "bytes"},
     }});
@@ -288,7 +288,7 @@ fn a_change_is_judged_by_what_it_adds_to_what_was_wrong_before() {
 }
 
 #[test]
-fn a_schema_that_refers_to_itself_ends() {
+fn a_recursive_schema_terminates() {
     for schema in [
         json!({"$ref": "#"}),
         json!({"$ref": "#/$defs/a", "$defs": {"a": {"$ref": "#/$defs/b"}, "b": {"$ref": "#/$defs/a"}}}),
@@ -302,7 +302,7 @@ fn a_schema_that_refers_to_itself_ends() {
 }
 
 /// The built-in kinds, by what the scheduler's own test keeps equal to its component.
-fn in_the_box() -> Kinds {
+fn built_in_kinds() -> Kinds {
     let path = concat!(
         env!("CARGO_MANIFEST_DIR"),
         "/../../plugins/service/golden/description.json"
@@ -323,7 +323,7 @@ fn with(field: &str, value: Value) -> Value {
 
 #[test]
 fn every_rule_that_a_service_takes_is_one_that_the_kernel_reads() {
-    let kinds = in_the_box();
+    let kinds = built_in_kinds();
     for (rule, read) in [
         (json!({"is": "ssd"}), Rule::Is("ssd")),
         (json!({"like": "eu-*"}), Rule::Like("eu-*")),
@@ -351,9 +351,9 @@ fn every_rule_that_a_service_takes_is_one_that_the_kernel_reads() {
 }
 
 #[test]
-fn a_rule_that_says_nothing_or_too_much_is_refused_with_its_place() {
-    let kinds = in_the_box();
-    for (list, rule, said) in [
+fn an_empty_or_ambiguous_rule_is_refused_with_its_position() {
+    let kinds = built_in_kinds();
+    for (list, rule, reported) in [
         (
             "constraints",
             json!({"attribute": "zone"}),
@@ -379,13 +379,13 @@ fn a_rule_that_says_nothing_or_too_much_is_refused_with_its_place() {
         placement[list] = json!([rule]);
         let wrong = kinds.normalise("Service", &with("placement", placement));
         let wrong = wrong.unwrap_err().message;
-        assert!(wrong.starts_with(said), "{wrong}");
+        assert!(wrong.starts_with(reported), "{wrong}");
     }
 }
 
 #[test]
-fn words_of_other_programs_for_where_tasks_go_are_answered_with_those_of_here() {
-    let kinds = in_the_box();
+fn placement_terms_of_other_systems_get_a_suggestion() {
+    let kinds = built_in_kinds();
     let constraints = |list: Value| with("placement", json!({"constraints": list}));
     for (spec, hint) in [
         (
@@ -430,7 +430,7 @@ fn published(name: &str) -> Value {
 }
 
 #[test]
-fn each_published_format_takes_what_manifests_may_say_and_schedulers_see() {
+fn each_published_format_accepts_the_values_of_manifests_and_schedulers() {
     let texts = "|0|00|2|2.0|0.500|0.0005|1.5|1.|.5|-1|1e3|256Mi|1GiB|1024Mi|256MB|1.5Gi|0B|1024|\
         30s|1m30s|30s1m|5ms|1m1m|1m 30s|1d|tapes|seats.cad|Tapes|9-tapes|web_1|shop/checkout|shop//x|\
         /shop|a/b/c/d/e/f/g/h|a/b/c/d/e/f/g/h/i|Service/db|service/db|Service/|Service/db/x|sha256:ab";
@@ -522,7 +522,7 @@ fn a_certificate_with_an_empty_path_is_the_same_as_none() {
 
 #[test]
 fn readiness_none_is_accepted_by_the_loader_and_by_editors() {
-    let kinds = in_the_box();
+    let kinds = built_in_kinds();
     let text = "apiVersion: kelson/v1\nkind: Service\nmetadata: {name: a}\nspec: {run: {command: a}, readiness: none}\n";
     let files = [("a.yaml", text.as_bytes())];
     let loaded = load_with(&files, &kinds, &mut ParseCache::default());

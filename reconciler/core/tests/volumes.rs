@@ -1,4 +1,4 @@
-//! What a plan says of volumes that it leaves behind.
+//! What a plan reports about the volumes that it orphans.
 #![expect(clippy::unwrap_used, clippy::indexing_slicing, reason = "tests")]
 
 use crate::support::plans::plan_with;
@@ -89,13 +89,13 @@ fn a_volume_that_is_renamed_or_removed_is_warned_of() {
         (moved, true),
         (store(&[("a", None)]), false),
     ] {
-        let told = warnings(&before, &after);
-        assert_eq!(told.len(), 1, "{after}");
-        let told = &told[0];
-        assert!(told.code == Code::VolumeLeft && !told.is_blocking());
-        assert_eq!(told.file, "db.yaml");
-        assert!(told.message.contains("without the data of volume 'data'"));
-        assert_eq!(told.message.contains("'files' starts empty"), is_new);
+        let warned = warnings(&before, &after);
+        assert_eq!(warned.len(), 1, "{after}");
+        let warned = &warned[0];
+        assert!(warned.code == Code::VolumeLeft && !warned.is_blocking());
+        assert_eq!(warned.file, "db.yaml");
+        assert!(warned.message.contains("without the data of volume 'data'"));
+        assert_eq!(warned.message.contains("'files' starts empty"), is_new);
     }
 }
 
@@ -126,9 +126,9 @@ fn an_object_that_is_replaced_by_another_or_leaves_its_namespace_is_warned_of() 
         before.replace("name: db", "name: base"),
         before.replace("namespace: shop", elsewhere),
     ] {
-        let told = warnings(&before, &after);
-        assert_eq!(told.len(), 1, "{after}");
-        assert!(told[0].message.contains("leaves volume 'data' behind"));
+        let warned = warnings(&before, &after);
+        assert_eq!(warned.len(), 1, "{after}");
+        assert!(warned[0].message.contains("leaves volume 'data' behind"));
     }
 }
 

@@ -1,4 +1,5 @@
-//! A framework and what it brings in one commit: what is not judged yet waits, and is no fault.
+//! A framework and its objects in one commit: an object that cannot be validated yet waits, and is
+//! no error.
 #![expect(clippy::unwrap_used, reason = "tests")]
 
 use kelson_model::framework::{Description, KindDescription};
@@ -45,7 +46,7 @@ fn silent() -> Value {
     json!({"birds": {"type": "integer"}})
 }
 
-fn nobody() -> Kinds {
+fn without_frameworks() -> Kinds {
     Kinds::new([]).0
 }
 
@@ -64,16 +65,19 @@ fn waiting(loaded: &LoadedCommit) -> Vec<&str> {
 }
 
 #[test]
-fn a_framework_and_an_object_of_its_kind_stand_in_one_file() {
+fn a_framework_and_an_object_of_its_kind_can_share_a_file() {
     let both = format!("{FRAMEWORK}---\n{GEESE}");
-    let loaded = checked(&[("birds.yaml", &both)], &nobody());
+    let loaded = checked(&[("birds.yaml", &both)], &without_frameworks());
     assert_eq!(places(&loaded.faults), Vec::<String>::new());
     assert_eq!(waiting(&loaded), ["geese"]);
     assert_eq!(loaded.objects.first().unwrap().desired.key.name, "birds");
-    // The bad file says what is wrong with it, and nobody else's kind is made a fault by that.
-    let slip = both.replace("{name: geese}", "{nmae: geese}");
+    // The invalid file reports its own error, and causes none for another framework's kind.
+    let typo = both.replace("{name: geese}", "{nmae: geese}");
     let duck = GEESE.replace("geese", "ducks");
-    let loaded = checked(&[("birds.yaml", &slip), ("ducks.yaml", &duck)], &nobody());
+    let loaded = checked(
+        &[("birds.yaml", &typo), ("ducks.yaml", &duck)],
+        &without_frameworks(),
+    );
     let files = loaded.faults.iter().map(|it| &*it.file);
     assert!(files.clone().count() > 0 && files.clone().all(|it| it == "birds.yaml"));
     assert_eq!(waiting(&loaded), ["ducks"]);
@@ -93,7 +97,7 @@ fn a_field_that_an_upgrade_of_the_same_commit_may_bring_waits_for_it() {
     for word in ["framework birds", "`song`"] {
         assert!(waits.message.contains(word), "{}", waits.message);
     }
-    // What the new version says counts, as soon as it says it.
+    // The schema of the new version counts as soon as it is known.
     let silent_still = checked(&files, &birds(COMPONENT, silent()));
     assert_eq!(places(&silent_still.faults), ["K0102 geese.yaml:6:3"]);
     assert!(silent_still.waiting.is_empty());
@@ -104,7 +108,7 @@ fn a_field_that_an_upgrade_of_the_same_commit_may_bring_waits_for_it() {
 }
 
 #[test]
-fn what_is_to_be_renamed_stays_while_its_new_manifest_waits() {
+fn an_object_to_be_renamed_stays_while_its_new_manifest_waits() {
     let before = birds(b"another", silent());
     let old = GEESE.replace("  song: honk\n", "");
     let old = checked(&[("geese.yaml", &old)], &before);
@@ -127,22 +131,22 @@ fn what_is_to_be_renamed_stays_while_its_new_manifest_waits() {
 }
 
 #[test]
-fn nothing_waits_for_a_component_that_does_not_come_into_force() {
+fn nothing_waits_for_a_component_that_will_not_be_activated() {
     let files = [("birds.yaml", FRAMEWORK), ("geese.yaml", GEESE)];
     let refused = [("birds".to_owned(), Digest::of(COMPONENT))];
     let kinds = birds(b"another", silent()).with_rejected(refused.clone().into());
     let loaded = checked(&files, &kinds);
     assert_eq!(places(&loaded.faults), ["K0102 geese.yaml:6:3"]);
-    let loaded = checked(&files, &nobody().with_rejected(refused.into()));
+    let loaded = checked(&files, &without_frameworks().with_rejected(refused.into()));
     assert_eq!(places(&loaded.faults), ["K0115 geese.yaml:2:7"]);
 }
 
 #[test]
-fn what_waits_for_a_component_that_is_held_says_so() {
+fn an_object_that_waits_for_a_blocked_component_reports_that() {
     let files = [("birds.yaml", FRAMEWORK), ("geese.yaml", GEESE)];
     let why = "it would handle kind Swan no more".to_owned();
     let held = [(("birds".to_owned(), Digest::of(COMPONENT)), why)];
-    for before in [birds(b"another", silent()), nobody()] {
+    for before in [birds(b"another", silent()), without_frameworks()] {
         let loaded = checked(&files, &before.with_held(held.clone().into()));
         assert_eq!(waiting(&loaded), ["geese"]);
         let plan = plan(&loaded, &Observed::new(), PlanContext::default());
@@ -153,22 +157,22 @@ fn what_waits_for_a_component_that_is_held_says_so() {
             assert!(geese.message.contains(word), "{}", geese.message);
         }
     }
-    // Another component of it is not the one that is held.
+    // Another component of it is not the blocked one.
     let other = [(("birds".to_owned(), Digest::of(b"third")), String::new())];
     let loaded = checked(&files, &birds(b"another", silent()).with_held(other.into()));
     let plan = plan(&loaded, &Observed::new(), PlanContext::default());
-    let mut told = plan.report.iter();
-    assert!(told.any(|it| it.why == SkipReason::WaitsForFramework));
+    let mut reported = plan.report.iter();
+    assert!(reported.any(|it| it.why == SkipReason::WaitsForFramework));
 }
 
 #[test]
-fn what_is_wrong_whoever_judges_it_is_a_fault_beside_an_upgrade() {
+fn an_object_that_is_invalid_for_both_versions_is_an_error_during_an_upgrade() {
     let before = birds(b"another", silent());
-    let slip = GEESE.replace("metadata", "metdata");
-    let loaded = checked(&[("birds.yaml", FRAMEWORK), ("geese.yaml", &slip)], &before);
+    let typo = GEESE.replace("metadata", "metdata");
+    let loaded = checked(&[("birds.yaml", FRAMEWORK), ("geese.yaml", &typo)], &before);
     assert!(loaded.invalid_files.contains("geese.yaml"));
     assert!(loaded.waiting.is_empty());
-    // Without an upgrade all faults of a file are told at once.
+    // Without an upgrade, all errors of a file are reported together.
     let two = format!("{GEESE}---\n{}", GEESE.replace("birds: 3", "brids: 3"));
     let loaded = checked(&[("geese.yaml", &two)], &before);
     assert!(loaded.faults.len() >= 3, "{:?}", places(&loaded.faults));

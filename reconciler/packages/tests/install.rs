@@ -73,12 +73,12 @@ fn a_wrong_option_is_refused_with_its_fix() {
         ("greeting=$(vars.name)", "cannot refer to a variable"),
         ("db.memory=1Gi", "has no dependency \"db\""),
     ] {
-        let said = refusal(install(
+        let message = refusal(install(
             &Repository::empty(),
             &catalog,
             &request("web", &[set]),
         ));
-        assert!(said.contains(wanted), "{set}: {said}");
+        assert!(message.contains(wanted), "{set}: {message}");
     }
 }
 

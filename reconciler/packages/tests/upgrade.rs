@@ -121,12 +121,12 @@ fn options_that_the_new_version_rejects_stop_the_upgrade() {
         ),
     ];
     for (replacements, wanted) in cases {
-        let said = refusal(upgrade(
+        let message = refusal(upgrade(
             &repository,
             &newer(replacements),
             UpgradeRequest::default(),
         ));
-        assert!(said.contains(wanted), "{said}");
+        assert!(message.contains(wanted), "{message}");
     }
 }
 
@@ -193,10 +193,10 @@ fn an_upgrade_that_migrates_is_refused_until_it_names_a_profile() {
     let repository = installed(&catalog([package("web", &[])]), &request("web", &[]));
     let rule = "  upgrades: [{before: 0.2.0, migrates: [dev]}]\n  options:\n";
     let catalog = newer(&[("package.yaml", "  options:\n", rule)]);
-    let said = refusal(upgrade(&repository, &catalog, UpgradeRequest::default()));
+    let message = refusal(upgrade(&repository, &catalog, UpgradeRequest::default()));
     assert!(
-        said.contains("would migrate web") && said.contains("--profile dev"),
-        "{said}"
+        message.contains("would migrate web") && message.contains("--profile dev"),
+        "{message}"
     );
 
     let explicit = UpgradeRequest {
@@ -216,9 +216,9 @@ fn an_upgrade_to_a_version_without_the_profile_is_refused_until_it_names_another
     let mut small = request("web", &[]);
     small.profile = "small".to_owned();
     let repository = installed(&catalog([old]), &small);
-    let said = refusal(upgrade(&repository, &newer(&[]), UpgradeRequest::default()));
-    assert!(said.contains("web has the profile small"), "{said}");
-    assert!(said.contains("--profile dev or production"), "{said}");
+    let message = refusal(upgrade(&repository, &newer(&[]), UpgradeRequest::default()));
+    assert!(message.contains("web has the profile small"), "{message}");
+    assert!(message.contains("--profile dev or production"), "{message}");
 
     let explicit = UpgradeRequest {
         profile: Some("dev".to_owned()),

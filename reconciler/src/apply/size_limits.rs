@@ -279,12 +279,12 @@ mod tests {
                 message: format!("{}{cause}", "waits for one, which ".repeat(60)),
             });
         }
-        let (told, more) = kept(&plan);
-        let first = &told.first().unwrap().message;
+        let (reported, more) = kept(&plan);
+        let first = &reported.first().unwrap().message;
         assert!(first.starts_with("waits") && first.ends_with("db is ill"));
         assert_eq!(first.chars().count(), MAX_MESSAGE_CHARS);
-        assert_eq!(told.len() + usize::try_from(more).unwrap(), 1000);
-        let (listed, groups) = told.split_at(told.len() - 2);
+        assert_eq!(reported.len() + usize::try_from(more).unwrap(), 1000);
+        let (listed, groups) = reported.split_at(reported.len() - 2);
         let groups: Vec<&str> = groups.iter().map(|it| it.message.as_str()).collect();
         let most = format!("the cause for {} in default: db is ill", 999 - listed.len());
         assert_eq!(groups, [&*most, "the cause for 1 in default: mq is away"]);

@@ -9,7 +9,7 @@ fn overlay(fields: &str) -> String {
     format!("{head}\nspec: {{bases: [base], {fields}}}\n")
 }
 
-fn assert_hold_says(harness: &Harness, text: &str) {
+fn assert_hold_contains(harness: &Harness, text: &str) {
     harness.kernel.inspect(|state| {
         let message = &state.source.held.as_ref().unwrap().message;
         assert!(message.contains(text), "{message}");
@@ -22,7 +22,7 @@ async fn an_emptied_manifest_is_held_until_its_file_is_deleted() {
         let harness = Harness::with(&["web", "api"]).await;
         harness.commit(&[("api.yaml", content)]);
         harness.held("PruneGuard").await;
-        assert_hold_says(&harness, "api.yaml is empty");
+        assert_hold_contains(&harness, "api.yaml is empty");
         harness.settled(&harness.remove(&["api.yaml"])).await;
         harness
             .kernel
@@ -41,7 +41,7 @@ async fn an_emptied_overlay_is_held() {
     harness.settled(&harness.commit(&files)).await;
     harness.commit(&[("prod.yaml", "")]);
     harness.held("PruneGuard").await;
-    assert_hold_says(&harness, "prod.yaml is empty");
+    assert_hold_contains(&harness, "prod.yaml is empty");
 }
 
 #[tokio::test]
@@ -55,7 +55,7 @@ async fn a_base_whose_last_overlay_is_deleted_is_deployed_only_after_confirmatio
         harness.settled(&harness.commit(&files)).await;
         let commit = harness.remove(&["prod.yaml"]);
         harness.held("Destructive").await;
-        assert_hold_says(&harness, "base/job.yaml is no longer a base");
+        assert_hold_contains(&harness, "base/job.yaml is no longer a base");
         harness.kernel.confirm("Destructive");
         harness.settled(&commit).await;
         harness

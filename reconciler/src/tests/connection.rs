@@ -58,8 +58,10 @@ async fn a_lost_report_is_resent() {
 #[tokio::test]
 async fn a_loop_that_ends_between_staging_and_accepting_leaves_the_pruning_to_the_next() {
     let mut harness = Harness::with(&["web", "api", "old"]).await;
-    let (told, staged) = tokio::sync::oneshot::channel();
-    harness.kernel.on("accept", move || told.send(()).unwrap());
+    let (reported, staged) = tokio::sync::oneshot::channel();
+    harness
+        .kernel
+        .on("accept", move || reported.send(()).unwrap());
     harness
         .kernel
         .inject_failure("accept", InjectedFailure::Lost);

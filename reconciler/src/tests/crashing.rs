@@ -80,7 +80,7 @@ impl History {
     async fn pass(&mut self) -> bool {
         // Advance far enough that no revert is backing off.
         self.it.now = WallTime(self.it.now.0 + 3_600_000);
-        let goes_on = match self.it.pass().await {
+        let continues = match self.it.pass().await {
             Ok(has_written) => has_written,
             Err(trouble) => {
                 assert!(matches!(trouble, PassError::Port(_)), "{trouble:?}");
@@ -89,21 +89,21 @@ impl History {
             }
         };
         let ledger = self.it.stand.kernel.inspect(|state| state.ledger.clone());
-        let mut told: Vec<(&str, Value)> = Vec::new();
+        let mut reported: Vec<(&str, Value)> = Vec::new();
         for item in &ledger {
             let one = (&*item.object.name, item.fields[0].live.clone());
             let is_true = self.set.iter().any(|it| it.0 == one.0 && it.1 == one.1);
             assert!(is_true && item.fields.len() == 1, "false drift: {item:?}");
-            assert!(!told.contains(&one), "told twice: {ledger:?}");
-            told.push(one);
+            assert!(!reported.contains(&one), "told twice: {ledger:?}");
+            reported.push(one);
         }
         for (standing, (name, _)) in self.standing.iter_mut().zip(SERVICES) {
             if let Some(gone) = standing.take_if(|set| !self.it.has(name, *set)) {
-                let is_told = told.contains(&(name, json!(gone)));
-                assert!(is_told, "{gone} of {name} was missed: {ledger:?}");
+                let is_reported = reported.contains(&(name, json!(gone)));
+                assert!(is_reported, "{gone} of {name} was missed: {ledger:?}");
             }
         }
-        goes_on
+        continues
     }
 
     /// Runs passes until idle. The cluster then matches git, except for drift that is only

@@ -128,7 +128,7 @@ async fn member_local_repositories_are_fetched_only_while_the_declarer_has_every
     };
     tokio::select! {
         () = run_sources(means, declarations) => panic!("the sources are followed no more"),
-        told = tokio::time::timeout(DEADLINE, story) => told.unwrap(),
+        reported = tokio::time::timeout(DEADLINE, story) => reported.unwrap(),
     }
 }
 

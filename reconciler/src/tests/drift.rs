@@ -166,8 +166,8 @@ async fn drift_that_the_ledger_omits_is_reported_on_the_source() {
         .kernel
         .until("the source says so", |state| {
             let mut errors = state.source.errors.iter();
-            let is_said = errors.any(|fault| fault.code == Code::TooMuchDrift);
-            is_said.then_some(())
+            let is_reported = errors.any(|fault| fault.code == Code::TooMuchDrift);
+            is_reported.then_some(())
         })
         .await;
     harness.kernel.inspect(|state| assert_eq!(state.open(), 0));
@@ -213,9 +213,9 @@ async fn assert_reverted_after_start(harness: &mut Harness) {
     harness
         .kernel
         .until("it is put back and told", |state| {
-            let is_told = state.ledger.iter().any(|it| it.state == DriftState::Healed);
+            let is_reported = state.ledger.iter().any(|it| it.state == DriftState::Healed);
             let is_back = state.spec("web").unwrap()["instances"] == 1;
-            (is_back && is_told && state.open() == 0).then_some(())
+            (is_back && is_reported && state.open() == 0).then_some(())
         })
         .await;
 }

@@ -278,11 +278,11 @@ impl Kernel {
                 .find(|held| held.desired.key.name == name)
                 .unwrap();
             let accepted = held.desired.spec.clone();
-            let by_hand = held.by_hand.get_or_insert(ManualChanges {
+            let manual = held.by_hand.get_or_insert(ManualChanges {
                 accepted,
                 fields: Vec::new(),
             });
-            by_hand.fields.push(ManualField {
+            manual.fields.push(ManualField {
                 path: format!("/spec{pointer}"),
                 by: Principal::new("alice", "cli"),
                 at: WallTime(1),
@@ -457,8 +457,8 @@ impl State {
             Request::RecordDrift(update) => {
                 assert!(update.is_delta);
                 self.ledger.retain(|known| {
-                    let is_told = update.items.iter().any(|item| item.is_same_as(known));
-                    known.state == DriftState::Healed || !is_told
+                    let is_reported = update.items.iter().any(|item| item.is_same_as(known));
+                    known.state == DriftState::Healed || !is_reported
                 });
                 self.ledger.extend(update.items);
                 let json = json!(self.ledger).to_string();

@@ -206,8 +206,8 @@ async fn an_upgrade_and_the_use_of_its_new_field_are_one_valid_commit() {
 
 #[tokio::test]
 async fn an_object_that_the_new_version_also_rejects_becomes_an_error() {
-    let slip = bird().replace("  instances: 1\n", "  instances: 1\n  sogn: hello\n");
-    let (harness, _) = upgraded_with(&slip).await;
+    let typo = bird().replace("  instances: 1\n", "  instances: 1\n  sogn: hello\n");
+    let (harness, _) = upgraded_with(&typo).await;
     // While the upgrade is held, the objects that it may accept keep waiting.
     let mut held = birds_with(b"version 1", &[]);
     held["fault"] = json!("kind Nest has living tasks");

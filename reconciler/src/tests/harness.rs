@@ -124,8 +124,8 @@ impl Harness {
         self.kernel
             .until("a revision is reported", |state| {
                 let source = &state.source;
-                let is_told = source.held.is_some() || !source.errors.is_empty();
-                (source.observed.as_ref() == Some(revision) && is_told).then_some(())
+                let is_reported = source.held.is_some() || !source.errors.is_empty();
+                (source.observed.as_ref() == Some(revision) && is_reported).then_some(())
             })
             .await;
     }

@@ -71,8 +71,8 @@ async fn a_file_renamed_and_broken_in_one_commit_prunes_nothing() {
 async fn a_foreign_file_in_kelsonignore_blocks_nothing() {
     let harness = Harness::with(&["a", "b", "c"]).await;
     std::fs::remove_file(harness.repository.path.join("c.yaml")).unwrap();
-    let stranger = "apiVersion: apps/v1\nkind: Deployment\nmetadata: {name: x}\nspec: {}\n";
-    let commit = harness.commit(&[("k8s/x.yaml", stranger)]);
+    let unknown = "apiVersion: apps/v1\nkind: Deployment\nmetadata: {name: x}\nspec: {}\n";
+    let commit = harness.commit(&[("k8s/x.yaml", unknown)]);
     harness.reported(&commit).await;
     harness.kernel.inspect(|state| {
         assert_eq!(state.names(), ["a", "b", "c"]);

@@ -158,7 +158,7 @@ async fn a_new_leader_tracks_a_tag_forward_but_not_back_to_an_unapplied_commit()
     git(&it, "tag -f prod");
     Leader::new(&mut it, json!({"tag": "prod"})).await;
     assert_at(&it, &fourth, None);
-    // The applied commit is gone for good.
+    // The applied commit is gone permanently.
     git(&it, "reset --quiet --hard HEAD~2");
     git(&it, "tag -f prod");
     git(&it, "reflog expire --expire=now --all");

@@ -107,7 +107,7 @@ fn names(predicted: &PredictedSource) -> Vec<&str> {
 #[test]
 fn objects_are_validated_by_the_component_in_the_same_source() {
     let harness = Harness::new();
-    let slip = bird("wren").replace("run:", "sogn: x\n  run:");
+    let typo = bird("wren").replace("run:", "sogn: x\n  run:");
     let ostrich = bird("ostrich").replace("command: web", "command: ostrich");
     harness.commit(&[
         ("birds.yaml", birds("birds")),
@@ -117,7 +117,7 @@ fn objects_are_validated_by_the_component_in_the_same_source() {
             "robin.yaml",
             bird("robin").replace("run:", "song: x\n  run:"),
         ),
-        ("wren.yaml", slip),
+        ("wren.yaml", typo),
     ]);
     // An older version in the kernel does not affect the result.
     let mut existing = framework("birds", &["Bird"]);
@@ -294,9 +294,15 @@ fn an_invalid_component_in_an_invalid_file_is_reported_with_the_other_errors() {
         ("robin.yaml", bird("robin")),
     ]);
     let predicted = checked(&harness, &[]);
-    let told = error_positions(&predicted);
-    assert!(told.contains(&"K0124 birds.yaml:5".to_owned()), "{told:?}");
-    assert!(told.iter().all(|it| it.contains(" birds.yaml")), "{told:?}");
+    let message = error_positions(&predicted);
+    assert!(
+        message.contains(&"K0124 birds.yaml:5".to_owned()),
+        "{message:?}"
+    );
+    assert!(
+        message.iter().all(|it| it.contains(" birds.yaml")),
+        "{message:?}"
+    );
     assert_eq!(predicted.desired.loaded.waiting.len(), 1);
 }
 
@@ -364,11 +370,11 @@ fn a_change_is_validated_against_the_accepted_spec_only_if_that_is_good() {
         .key;
     let spec = json!({"run": {"command": "ostrich"}});
     // In this case the good generation is the manually changed one.
-    let by_hand = json!({"accepted": spec, "fields": []});
+    let manual = json!({"accepted": spec, "fields": []});
     let no = Value::Null;
-    for (good, by_hand, faults) in [(0, &no, 1), (2, &no, 1), (1, &no, 0), (2, &by_hand, 0)] {
+    for (good, manual, faults) in [(0, &no, 1), (2, &no, 1), (1, &no, 0), (2, &manual, 0)] {
         let known = json!({"key": key, "spec": spec, "generation": 2, "goodGeneration": good,
-            "byHand": by_hand});
+            "byHand": manual});
         let known: ObservedObject = serde_json::from_value(known).unwrap();
         let (rows, objects) = (vec![row.clone()], Observed::unit(key.clone(), known));
         let predicted = check_source(&tree, rows, objects, &components, Default::default());

@@ -229,20 +229,20 @@ async fn a_soak_pauses_when_its_commit_leaves_the_branch_but_not_when_the_branch
     let mut it = SteppedLoop::for_environment().await;
     let soaks = |it: &SteppedLoop| it.stand.kernel.inspect(|it| it.source.healthy().is_some());
     let applied = it.stand.repository.head();
-    let put_back = ["update-ref", "refs/heads/main", applied.as_str()];
+    let revert = ["update-ref", "refs/heads/main", applied.as_str()];
     assert!(soaks(&it));
     it.stand
         .repository
         .git(["update-ref", "-d", "refs/heads/main"]);
     it.after(0).await;
     assert!(soaks(&it));
-    it.stand.repository.git(put_back);
+    it.stand.repository.git(revert);
     let amend = ["commit", "--quiet", "--amend", "--message", "other"];
     it.stand.repository.git(amend);
     it.after(0).await;
     it.stand.held("ForcePush").await;
     assert!(!soaks(&it));
-    it.stand.repository.git(put_back);
+    it.stand.repository.git(revert);
     it.after(0).await;
     assert!(soaks(&it));
 }
@@ -262,8 +262,8 @@ async fn a_promoted_commit_soaks_only_while_it_is_on_the_branch() {
     it.stand.repository.git(amend);
     it.after(0).await;
     assert!(!soaks(&it));
-    let put_back = ["update-ref", "refs/heads/main", newer.as_str()];
-    it.stand.repository.git(put_back);
+    let revert = ["update-ref", "refs/heads/main", newer.as_str()];
+    it.stand.repository.git(revert);
     it.after(0).await;
     assert!(soaks(&it));
 }

@@ -151,9 +151,10 @@ async fn a_refused_hook_is_reported_until_the_newer_revision_can_proceed() {
     assert_eq!(errors[0].code, Code::TooBig);
     assert!(errors[0].message.contains(applied.short()));
     // A client that waits for the newer revision would consider it refused.
-    let (kernel, (told, meanwhile)) = (it.stand.kernel.clone(), std::sync::mpsc::channel());
+    let (kernel, (reported, meanwhile)) = (it.stand.kernel.clone(), std::sync::mpsc::channel());
     it.stand.kernel.on("accept", move || {
-        told.send(kernel.inspect(|state| state.source.errors.len()))
+        reported
+            .send(kernel.inspect(|state| state.source.errors.len()))
             .unwrap();
     });
     it.stand.kernel.confirm("ForcePush");
@@ -270,10 +271,10 @@ async fn a_refused_rename_blocks_its_own_file_and_is_retried() {
     assert!(it.has("api", 2) && it.has("web", 1));
     assert!(it.stand.kernel.inspect(|state| state.spec("www").is_none()));
     let errors = |it: &SteppedLoop| it.stand.kernel.inspect(|state| state.source.errors.clone());
-    let told = errors(&it);
-    assert_eq!(told.len(), 1);
-    assert_eq!(told[0].code, Code::VolumeOwned);
-    assert_eq!(told[0].file, "web.yaml");
+    let message = errors(&it);
+    assert_eq!(message.len(), 1);
+    assert_eq!(message[0].code, Code::VolumeOwned);
+    assert_eq!(message[0].file, "web.yaml");
     it.reconciler.tick();
     it.after(0).await;
     assert!(it.has("www", 1) && errors(&it).is_empty());
@@ -289,9 +290,9 @@ async fn a_refused_rename_blocks_a_whole_revision_that_has_a_hook() {
     it.stand.commit(&[("web.yaml", www), ("api.yaml", api)]);
     it.after(0).await;
     assert!(it.has("api", 1));
-    let told = it.stand.kernel.inspect(|state| state.source.errors.clone());
-    assert_eq!(told.len(), 1);
-    assert!(told[0].code == Code::VolumeOwned && told[0].file.is_empty());
+    let message = it.stand.kernel.inspect(|state| state.source.errors.clone());
+    assert_eq!(message.len(), 1);
+    assert!(message[0].code == Code::VolumeOwned && message[0].file.is_empty());
 }
 
 #[tokio::test]

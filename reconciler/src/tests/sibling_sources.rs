@@ -26,9 +26,10 @@ use crate::sync::supervisor::blocked_report;
 #[tokio::test]
 async fn a_revision_with_errors_never_appears_error_free() {
     let harness = Harness::with(&["web"]).await;
-    let (kernel, (told, meanwhile)) = (harness.kernel.clone(), std::sync::mpsc::channel());
+    let (kernel, (reported, meanwhile)) = (harness.kernel.clone(), std::sync::mpsc::channel());
     harness.kernel.on("stage", move || {
-        told.send(kernel.inspect(|state| state.source.clone()))
+        reported
+            .send(kernel.inspect(|state| state.source.clone()))
             .unwrap();
     });
     // A file upload causes a report before the revision is accepted.
@@ -66,7 +67,7 @@ async fn a_pinned_source_keeps_its_claims() {
     let before = kernel.inspect(|state| state.source.applied.clone().unwrap());
     let wanting = harness.commit(&[("api.yaml", service("api", 1))]);
     harness.settled(&wanting).await;
-    let tells = |reason: KeptReason| {
+    let reports = |reason: KeptReason| {
         move |state: &State| (state.source.kept.first()?.reason == reason).then_some(())
     };
     kernel.change(|state| {
@@ -76,7 +77,7 @@ async fn a_pinned_source_keeps_its_claims() {
         state.publish_object(&key);
     });
     kernel
-        .until("a claim", tells(KeptReason::OtherSource))
+        .until("a claim", reports(KeptReason::OtherSource))
         .await;
     let pin = Override {
         order: Order::Pin(before),
@@ -95,7 +96,7 @@ async fn a_pinned_source_keeps_its_claims() {
             state.source.overrides = overrides;
             state.publish_source();
         });
-        kernel.until("it is still wanted", tells(reason)).await;
+        kernel.until("it is still wanted", reports(reason)).await;
     }
 }
 

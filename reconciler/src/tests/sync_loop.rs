@@ -57,10 +57,11 @@ async fn of_two_commits_in_quick_succession_the_newest_wins() {
     let harness = Harness::with(&["web"]).await;
     // The second comes while the first is being staged.
     let path = harness.repository.path.clone();
-    let (told, newest) = std::sync::mpsc::channel();
+    let (reported, newest) = std::sync::mpsc::channel();
     harness.kernel.on("stage", move || {
         let repository = crate::source::tests::Repository::at(path);
-        told.send(repository.commit(&[("web.yaml", &service("web", 3))]))
+        reported
+            .send(repository.commit(&[("web.yaml", &service("web", 3))]))
             .unwrap();
     });
     let overtaken = harness.commit(&[("web.yaml", service("web", 2))]);
@@ -80,10 +81,11 @@ async fn of_two_commits_in_quick_succession_the_newest_wins() {
 async fn a_commit_that_is_reverted_while_it_is_staged_leaves_nothing_behind() {
     let harness = Harness::with(&["web"]).await;
     let path = harness.repository.path.clone();
-    let (told, newest) = std::sync::mpsc::channel();
+    let (reported, newest) = std::sync::mpsc::channel();
     harness.kernel.on("accept", move || {
         let repository = crate::source::tests::Repository::at(path);
-        told.send(repository.commit(&[("web.yaml", &service("web", 1))]))
+        reported
+            .send(repository.commit(&[("web.yaml", &service("web", 1))]))
             .unwrap();
     });
     // The objects are staged, and then the kernel's state changes.

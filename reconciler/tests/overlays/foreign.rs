@@ -11,10 +11,10 @@ const KUSTOMIZATION: &str =
 const TASKFILE: &str = "version: \"3\"\ntasks:\n  check:\n    cmds: [\"true\"]\n";
 const WORKLOAD: &str = "apiVersion: apps/v1\nkind: Deployment\nmetadata: {name: APP}\nspec: {mode: 0755}\n---\napiVersion: v1\nkind: Service\nmetadata: {name: APP}\n";
 
-/// What some files are said to be, their paths, and their text. `APP` stands for each of [`APPS`].
+/// The reported type of some files, their paths, and their text. `APP` stands for each of [`APPS`].
 type Sort<'a> = (&'a str, &'a [&'a str], &'a str);
 
-/// Nothing is asked for, and each sort is one fault; of up to three files, each is.
+/// No object is declared, and each type is one error; of up to three files, each is.
 fn assert_explained(sorts: &[Sort<'_>]) {
     let mut repo = Repo::with(&[("README.md", "# ours\n")]);
     let mut counts = Vec::new();
@@ -118,7 +118,7 @@ fn so_are_examples_for_argo_with_their_charts_and_overlays() {
 }
 
 #[test]
-fn what_may_be_a_manifest_without_its_head_keeps_its_own_faults() {
+fn a_possible_manifest_without_a_header_keeps_its_own_errors() {
     let mut repo = Repo::with(&[]);
     for app in APPS {
         let headless = service(app).replace("apiVersion: kelson/v1\n", "");

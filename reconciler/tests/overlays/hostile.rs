@@ -1,4 +1,4 @@
-//! What somebody may commit who wants the reconciler to stall or to fall over.
+//! Commits that try to stall or crash the reconciler.
 
 use std::cell::RefCell;
 
@@ -7,7 +7,7 @@ use proptest::prelude::*;
 use proptest::sample::select;
 use proptest::test_runner::{Config, TestRunner};
 
-use crate::policies::{said, web};
+use crate::policies::{denial_under, web};
 use crate::support::*;
 
 fn runner() -> TestRunner {
@@ -76,14 +76,14 @@ fn no_rule_panics() {
     });
     let repo = RefCell::new(web());
     let tried = runner().run(&rule, |rule| {
-        said(&mut repo.borrow_mut(), &rule);
+        denial_under(&mut repo.borrow_mut(), &rule);
         Ok(())
     });
     tried.unwrap();
 }
 
 #[test]
-fn any_overlay_gives_its_object_or_a_fault_at_a_real_place_and_never_a_plain_object() {
+fn any_overlay_gives_its_object_or_an_error_at_a_real_position_and_never_a_plain_object() {
     let paths = "/spec /spec/run /spec/ports/0 /spec/ports/- /kind /metadata /metadata/name \
                  /spec/run/env/KEY /spec/x /run /spec/command /";
     let values = "null 1 {} [] a $(vars.v) x$(vars.v [{name:_a,_$remove:_true}] {spec:_null} \
@@ -115,9 +115,12 @@ fn any_overlay_gives_its_object_or_a_fault_at_a_real_place_and_never_a_plain_obj
         let mut repo = repo.borrow_mut();
         repo.write("o.yaml", &text);
         prop_assert!(names(&repo.load(None)).is_empty(), "{text}");
-        let laid = repo.load(Some("o")).loaded;
-        prop_assert_eq!(laid.objects.len(), usize::from(laid.faults.is_empty()));
-        for fault in &laid.faults {
+        let rendered = repo.load(Some("o")).loaded;
+        prop_assert_eq!(
+            rendered.objects.len(),
+            usize::from(rendered.faults.is_empty())
+        );
+        for fault in &rendered.faults {
             let mut lines = fault.related.iter().map(|it| it.line);
             prop_assert!(fault.line.max(fault.end_line) < 20 && lines.all(|it| it < 20));
         }

@@ -1,4 +1,4 @@
-//! What policies deny, and what their rules come to.
+//! What policies deny, and what their rules evaluate to.
 
 use kelson_model::code::Code;
 use kelson_model::object::ObjectKey;
@@ -18,8 +18,8 @@ fn in_force(rule: &str) -> Vec<(ObjectKey, Spec)> {
     vec![(key("Policy", "default", "p"), spec.into())]
 }
 
-/// What is said against a Service under a rule.
-pub(crate) fn said(repo: &mut Repo, rule: &str) -> String {
+/// The denial of a Service under a rule.
+pub(crate) fn denial_under(repo: &mut Repo, rule: &str) -> String {
     repo.write("p.yaml", &policy("p", rule, ""));
     let faults = repo.load(None).loaded.faults.into_iter();
     faults.map(|fault| fault.message).collect()
@@ -50,14 +50,14 @@ fn an_unambiguous_rule_needs_no_language() {
         "size(object.spec.ports.filter(p, p.name != 'a')) == 1 ? 'é'.size() == 1 : false",
         "object.spec.ports.exists(p, p.port == 80) && (object.nothing || true)",
     ] {
-        assert_eq!(said(&mut repo, rule), "", "{rule}");
-        let denial = said(&mut repo, &format!("!({rule}\n)"));
+        assert_eq!(denial_under(&mut repo, rule), "", "{rule}");
+        let denial = denial_under(&mut repo, &format!("!({rule}\n)"));
         assert!(denial.ends_with(": not so"), "{rule}: {denial}");
     }
 }
 
 #[test]
-fn a_rule_that_cannot_be_evaluated_denies_says_why_and_shows_no_value() {
+fn a_rule_that_cannot_be_evaluated_denies_with_a_reason_and_shows_no_value() {
     let mut repo = web();
     for (rule, why) in [
         ("object.spec.health.interval == '1s'", "no field `health`"),
@@ -69,9 +69,12 @@ fn a_rule_that_cannot_be_evaluated_denies_says_why_and_shows_no_value() {
         ("object.spec.instances", "not bool"),
         ("9223372036854775807 + 1 > 0", "overflows"),
     ] {
-        let said = said(&mut repo, rule);
-        assert!(said.contains("denies") && said.contains(why), "{said}");
-        assert!(!said.contains("hidden"));
+        let denial_under = denial_under(&mut repo, rule);
+        assert!(
+            denial_under.contains("denies") && denial_under.contains(why),
+            "{denial_under}"
+        );
+        assert!(!denial_under.contains("hidden"));
     }
 }
 
@@ -187,7 +190,7 @@ fn a_policy_holds_in_its_namespace_and_below_for_what_it_matches() {
 }
 
 #[test]
-fn a_warning_keeps_nothing_back() {
+fn a_warning_blocks_nothing() {
     let mut repo = web();
     repo.write("p.yaml", &policy("p", "false", "action: warn"));
     let desired = repo.load(None);
@@ -208,30 +211,30 @@ fn a_policy_of_another_source_cannot_be_overridden_and_locks_out_no_repair() {
 }
 
 #[test]
-fn a_slip_in_a_policy_does_not_lift_it_and_a_repair_or_a_removal_does() {
+fn a_typo_in_a_policy_does_not_lift_it_and_a_repair_or_a_removal_does() {
     let mut repo = web();
     repo.loader.set_own_policies(in_force("false"));
-    assert!(said(&mut repo, "fals").contains("denies"));
-    assert_eq!(said(&mut repo, "true"), "");
+    assert!(denial_under(&mut repo, "fals").contains("denies"));
+    assert_eq!(denial_under(&mut repo, "true"), "");
     repo.write("p.yaml", "");
     assert_eq!(good(&repo.load(None)), ["default/web"]);
 }
 
 #[test]
-fn only_what_has_changed_is_evaluated() {
+fn only_changed_objects_are_evaluated() {
     let mut repo = web();
     repo.write("a.yaml", &service("a"));
-    said(&mut repo, "true");
+    denial_under(&mut repo, "true");
     repo.write("a.yaml", &service("b"));
-    said(&mut repo, "true");
+    denial_under(&mut repo, "true");
     assert_eq!(repo.loader.evaluated(), 3);
 }
 
 #[test]
-fn a_field_that_is_ignored_is_not_taken_for_what_git_says() {
+fn an_ignored_field_is_not_evaluated_with_its_value_in_git() {
     let ignoring = "web, lifecycle: {ignore: [{path: /spec/instances, owner: scaler}]}";
     let web = document("Service", ignoring, "run: {command: web}");
     let mut repo = Repo::with(&[("web.yaml", &web)]);
-    assert!(said(&mut repo, "object.spec.instances <= 3").contains("cannot be evaluated"));
-    assert!(said(&mut repo, "object.spec.instances != 1").contains("not so"));
+    assert!(denial_under(&mut repo, "object.spec.instances <= 3").contains("cannot be evaluated"));
+    assert!(denial_under(&mut repo, "object.spec.instances != 1").contains("not so"));
 }

@@ -1,4 +1,4 @@
-//! Which objects a commit with overlays asks for, and what a fault keeps back.
+//! Which objects a commit with overlays declares, and what an error blocks.
 
 use std::os::unix::fs::symlink;
 use std::path::Path;
@@ -60,7 +60,7 @@ fn the_namespace_of_an_overlay_is_known_to_every_source_where_it_is_sure() {
 }
 
 #[test]
-fn no_slip_in_an_overlay_makes_objects_of_its_bases_or_holds_another_overlay() {
+fn no_typo_in_an_overlay_makes_objects_of_its_bases_or_blocks_another_overlay() {
     let text = overlay("prod", "bases: [base]\nnamespace: prod");
     for (right, wrong) in [
         ("[base]", "[base"),
@@ -101,7 +101,7 @@ fn an_overlay_that_cannot_be_read_any_more_keeps_its_bases() {
 }
 
 #[test]
-fn a_fault_holds_only_what_it_has_to_do_with() {
+fn an_error_blocks_only_the_affected_objects() {
     let mut repo = shop();
     let patch = "bases: [base]\npatches: [{target: {name: api}, mrege: {}}]";
     repo.write(
@@ -121,7 +121,7 @@ fn a_fault_holds_only_what_it_has_to_do_with() {
 }
 
 #[test]
-fn a_base_never_vanishes_without_a_fault() {
+fn a_base_never_vanishes_without_an_error() {
     let mut repo = shop();
     let both = format!("{}---\n{}", service("api"), overlay("x", "bases: [.]"));
     repo.write("base/api.yaml", &both);
@@ -198,7 +198,7 @@ fn checked(repo: &Repo) -> Validation {
 }
 
 #[test]
-fn a_fault_of_a_base_is_told_once_and_names_each_overlay() {
+fn an_error_in_a_base_is_reported_once_and_names_each_overlay() {
     let web = document("Service", "web", "run: {command: web}\ninstances: many");
     let errors = checked(&Repo::with(&[
         ("base/web.yaml", &web),
@@ -212,7 +212,7 @@ fn a_fault_of_a_base_is_told_once_and_names_each_overlay() {
 }
 
 #[test]
-fn slips_in_environments_and_policies_are_warned_of() {
+fn typos_in_environments_and_policies_give_warnings() {
     let repo = shop();
     repo.write("e.yaml", &document("Environment", "test", "overlay: test"));
     let after = |name: &str| {

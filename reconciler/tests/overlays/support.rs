@@ -134,14 +134,14 @@ pub(crate) fn names(desired: &DesiredState) -> Vec<String> {
         .collect()
 }
 
-/// The names of the objects, where nothing is at fault.
+/// The names of the objects, if there is no error.
 #[track_caller]
 pub(crate) fn good(desired: &DesiredState) -> Vec<String> {
     assert_eq!(desired.loaded.faults, []);
     names(desired)
 }
 
-/// The manifest of the first object, where nothing is at fault.
+/// The manifest of the first object, if there is no error.
 #[track_caller]
 pub(crate) fn manifest(desired: &DesiredState) -> Value {
     good(desired);
@@ -155,7 +155,7 @@ pub(crate) fn only_fault(desired: &DesiredState, code: Code) -> &Fault {
     &faults[0]
 }
 
-/// Where a fault is, and the other places that it names.
+/// The position of an error, and its related positions.
 pub(crate) fn places(fault: &Fault) -> Vec<String> {
     let related = fault.related.iter().map(|it| (&it.file, it.line));
     let all = std::iter::once((&fault.file, fault.line)).chain(related);

@@ -1,4 +1,4 @@
-//! What a Source may say, and how often it is asked.
+//! The valid fields of a Source, and how often it is polled.
 
 use std::time::Duration;
 
@@ -77,7 +77,7 @@ async fn a_url_can_neither_run_a_program_nor_hold_a_secret() {
 }
 
 #[test]
-fn a_fault_names_its_field() {
+fn an_error_names_its_field() {
     let fields = |mut git: Value| -> Vec<&str> {
         let url = json!("https://forge/shop");
         git.as_object_mut().unwrap().insert("url".into(), url);

@@ -71,7 +71,7 @@ async fn an_empty_repository_is_waited_for_and_a_deleted_one_takes_nothing_away(
 }
 
 #[tokio::test]
-async fn a_rewritten_branch_is_followed_and_what_was_kept_outlives_it() {
+async fn a_rewritten_branch_is_tracked_and_retained_commits_outlive_it() {
     let origin = Origin::new();
     let (first, applied) = (origin.commit("1"), origin.commit("2"));
     let remote = origin.open(&origin.by_file()).await;
@@ -153,7 +153,7 @@ async fn a_huge_commit_is_refused_with_the_number_and_leaves_nothing_behind() {
 }
 
 #[tokio::test]
-async fn what_is_malformed_shallow_or_no_commit_is_not_let_in() {
+async fn a_malformed_or_shallow_commit_or_another_object_is_rejected() {
     let origin = Origin::new();
     origin.commit("1");
     let good = origin.commit("2");

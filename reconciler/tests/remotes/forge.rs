@@ -96,10 +96,10 @@ async fn answer(
     log.lock().push(line);
     let header = |name: &str| head.headers.get(name).map_or("", |it| it.to_str().unwrap());
     let path = head.uri.path().trim_start_matches('/');
-    let (door, path) = path.split_once('/').unwrap();
+    let (server, path) = path.split_once('/').unwrap();
     let query = head.uri.query().unwrap_or_default();
     let response = Response::builder();
-    let (response, body) = match door {
+    let (response, body) = match server {
         "moved" => {
             let to = format!("/closed/{path}?{query}");
             (response.status(302).header("location", to), Vec::new())
@@ -143,8 +143,8 @@ async fn answer(
     Ok(response.body(Full::new(body.into())).unwrap())
 }
 
-/// Tells sshd that it is an ordinary user called `git`. As root it would want a user and a folder
-/// of its own on the machine, and otherwise it would depend on the shell of whoever runs the tests.
+/// Makes sshd see an ordinary user called `git`. As root it would need its own user and folder on
+/// the host, and otherwise it would depend on the shell of the user who runs the tests.
 const AS_A_USER: &str = r#"
 #include <pwd.h>
 static struct passwd git = {"git", "x", 4242, 4242, "", "/", "/bin/sh"};
@@ -163,7 +163,7 @@ pub(crate) fn ssh_key(origin: &Origin, name: &str) -> String {
     public.unwrap().trim().to_owned()
 }
 
-/// Starts an sshd that lets in the key `deploy`, and speaks git's old protocol as a plain one does.
+/// Starts an sshd that accepts the key `deploy`, and speaks git's old protocol as a plain one does.
 /// Returns its port and its line of known hosts.
 pub(crate) async fn sshd(origin: &Origin) -> Option<(u16, String)> {
     let package = Package::find("openssh-server").unwrap()?;

@@ -6,6 +6,6 @@ mod declaring;
 mod fetching;
 mod forge;
 mod origin;
-mod reaching;
 mod signing;
+mod transports;
 mod webhooks;

@@ -1,4 +1,4 @@
-//! A repository that somebody else has, and a member that follows it.
+//! A remote repository, and a member that tracks it.
 
 use std::io::Write as _;
 use std::path::{Path, PathBuf};
@@ -109,8 +109,8 @@ impl Origin {
     }
 }
 
-/// What a [member](Origin::member) has come to.
-pub(crate) async fn told(member: &mut tokio::process::Command) -> String {
+/// The latest result of a [member](Origin::member).
+pub(crate) async fn member_result(member: &mut tokio::process::Command) -> String {
     String::from_utf8(member.output().await.unwrap().stderr).unwrap()
 }
 

@@ -9,17 +9,17 @@ use kelson_reconciler_core::manifest::{PublicKey, SignedCommit};
 use proptest::prelude::*;
 
 use crate::forge::ssh_key;
-use crate::origin::{Origin, git_at, run, told};
+use crate::origin::{Origin, git_at, member_result, run};
 
 fn asking(mode: VerifyMode, signers: &[&str]) -> Verify {
     let signers = signers.iter().map(|it| (*it).to_owned()).collect();
     Verify { mode, signers }
 }
 
-fn signed(origin: &Origin, key: &str, verb: &str) -> Revision {
+fn signed(origin: &Origin, key: &str, subcommand: &str) -> Revision {
     let key = origin.path(key);
     let options = format!("-c gpg.format=ssh -c user.signingKey={}", key.display());
-    origin.git(&format!("{options} {verb} -S -m signed"));
+    origin.git(&format!("{options} {subcommand} -S -m signed"));
     origin.head()
 }
 
@@ -42,7 +42,7 @@ fn not(commit: &Revision, why: &str) -> Verified {
     Verified::Not(format!("commit {} {why}", commit.short()))
 }
 
-const STRANGER: &str = "is signed with a key that is not among the signers";
+const UNKNOWN_SIGNER: &str = "is signed with a key that is not among the signers";
 const BROKEN: &str = "has an invalid signature";
 
 #[tokio::test]
@@ -59,20 +59,23 @@ async fn only_the_ssh_keys_of_the_source_count() {
         assert_eq!(found, not(&plain, "is not signed"));
     }
     let eves = signed(&origin, "eve", COMMIT);
-    assert_eq!(verdict(&remote, &head, None).await, not(&eves, STRANGER));
+    assert_eq!(
+        verdict(&remote, &head, None).await,
+        not(&eves, UNKNOWN_SIGNER)
+    );
     let bobs = signed(&origin, "bob", COMMIT);
     let found = verdict(&remote, &head, Some(&plain)).await;
     assert_eq!(found, Verified::By("bob".to_owned()));
     for fewer in [&[&*ada][..], &[]] {
         let found = verdict(&remote, &asking(VerifyMode::Head, fewer), None).await;
-        assert_eq!(found, not(&bobs, STRANGER));
+        assert_eq!(found, not(&bobs, UNKNOWN_SIGNER));
     }
     let forged = forged(&origin);
     assert_eq!(verdict(&remote, &head, None).await, not(&forged, BROKEN));
 }
 
 #[tokio::test]
-async fn strict_looks_at_every_commit_since_the_last_verified_one_also_behind_a_merge() {
+async fn strict_checks_every_commit_since_the_last_verified_one_also_behind_a_merge() {
     let origin = Origin::new();
     let strict = asking(VerifyMode::Strict, &[&ssh_key(&origin, "ada")]);
     let by_ada = Verified::By("ada".to_owned());
@@ -99,14 +102,17 @@ async fn strict_looks_at_every_commit_since_the_last_verified_one_also_behind_a_
 }
 
 #[tokio::test]
-async fn a_member_without_ssh_keygen_verifies_nothing_and_says_so() {
+async fn a_member_without_ssh_keygen_verifies_nothing_and_reports_that() {
     let origin = Origin::new();
     let head = asking(VerifyMode::Head, &[&ssh_key(&origin, "ada")]);
     signed(&origin, "ada", COMMIT);
     let mut member = origin.member(&origin.by_file(), &head);
-    let said = told(member.env("PATH", origin.git("--exec-path"))).await;
+    let reported = member_result(member.env("PATH", origin.git("--exec-path"))).await;
     let end = "cannot be verified: `ssh-keygen` is not installed on this member\"))";
-    assert!(said.starts_with("Ok(Not(") && said.ends_with(end), "{said}");
+    assert!(
+        reported.starts_with("Ok(Not(") && reported.ends_with(end),
+        "{reported}"
+    );
 }
 
 /// A keyring of a person, whose agent ends with it.
@@ -152,8 +158,8 @@ async fn only_the_openpgp_keys_of_the_source_count_and_none_that_is_revoked() {
 
     // The member's own keyring has her key.
     let mut member = origin.member(&origin.by_file(), &asking(VerifyMode::Head, &[&bob]));
-    let said = told(member.env("GNUPGHOME", &person.0)).await;
-    assert!(said.contains(STRANGER), "{said}");
+    let reported = member_result(member.env("GNUPGHOME", &person.0)).await;
+    assert!(reported.contains(UNKNOWN_SIGNER), "{reported}");
 
     for file in std::fs::read_dir(person.0.join("openpgp-revocs.d")).unwrap() {
         let revocation = std::fs::read_to_string(file.unwrap().path()).unwrap();
@@ -167,7 +173,7 @@ async fn only_the_openpgp_keys_of_the_source_count_and_none_that_is_revoked() {
 }
 
 #[test]
-fn what_is_no_public_key_is_a_fault_that_does_not_repeat_it() {
+fn an_invalid_public_key_is_an_error_that_does_not_quote_it() {
     for signers in [
         &[][..],
         &["ada@example.org"],
@@ -207,7 +213,7 @@ proptest! {
     }
 
     #[test]
-    fn all_of_a_commit_but_its_signature_is_what_has_to_be_signed(
+    fn a_signature_must_cover_the_whole_commit(
         text in "(committer c\n)?(gpgsig S\n| S\n|parent p\n|gpgsig-sha256 x\n|\n|m){0,8}",
     ) {
         if let Some(SignedCommit { payload, signature }) = SignedCommit::parse(text.as_bytes()) {

@@ -1,4 +1,4 @@
-//! Requests as forges send them, and as strangers do.
+//! Requests from forges and from unauthenticated clients.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -146,7 +146,7 @@ fn plain(time: u64, body: &str) -> String {
 }
 
 #[tokio::test]
-async fn a_push_at_each_forge_rings_before_it_is_answered_and_a_replay_does_not() {
+async fn a_push_at_each_forge_triggers_a_sync_before_the_response_and_a_replay_does_not() {
     let hooks = Listening::start().await;
     let push = r#"{"ref":"refs/heads/main"}"#;
     for (headers, body, again) in [
@@ -176,7 +176,7 @@ async fn a_push_at_each_forge_rings_before_it_is_answered_and_a_replay_does_not(
 }
 
 #[tokio::test]
-async fn a_secret_of_the_repository_signs_webhooks_and_a_new_value_counts_at_once() {
+async fn a_secret_of_the_repository_signs_webhooks_and_a_new_value_applies_immediately() {
     let (hooks, source) = (Listening::start().await, "Source/shop/sealed");
     let token = format!("X-Gitlab-Token: {SECRET}");
     hooks.post(source, OF_GITHUB, BODY).await;
@@ -188,7 +188,7 @@ async fn a_secret_of_the_repository_signs_webhooks_and_a_new_value_counts_at_onc
 }
 
 #[tokio::test]
-async fn a_stranger_gets_one_answer_whatever_is_wrong() {
+async fn an_unauthenticated_client_gets_the_same_response_for_every_error() {
     let hooks = Listening::start().await;
     let refused = hooks.post("Source/unknown", OF_GITHUB, BODY).await;
     assert!(refused.starts_with("HTTP/1.1 403"), "{refused}");
@@ -217,13 +217,13 @@ async fn a_stranger_gets_one_answer_whatever_is_wrong() {
 }
 
 #[tokio::test]
-async fn what_is_too_large_is_refused_whether_or_not_it_says_so() {
+async fn an_oversized_body_is_refused_with_or_without_a_declared_length() {
     let hooks = Listening::start().await;
     let head = format!("POST /hooks/{SOURCE} HTTP/1.1\r\nX-Gitlab-Token: {SECRET}\r\n");
-    let told = format!("{head}Content-Length: 1048577\r\n\r\n");
+    let message = format!("{head}Content-Length: 1048577\r\n\r\n");
     assert!(
         hooks
-            .send(told.as_bytes())
+            .send(message.as_bytes())
             .await
             .starts_with("HTTP/1.1 413")
     );
@@ -237,7 +237,7 @@ async fn what_is_too_large_is_refused_whether_or_not_it_says_so() {
 }
 
 #[tokio::test]
-async fn a_machine_that_holds_connections_open_keeps_no_other_out_and_is_hung_up_on() {
+async fn a_client_that_holds_connections_open_blocks_no_other_and_is_disconnected() {
     let hooks = Listening::start().await;
     let mut idle = Vec::new();
     for _ in 0..70 {
@@ -254,7 +254,7 @@ async fn a_machine_that_holds_connections_open_keeps_no_other_out_and_is_hung_up
 }
 
 #[test]
-fn no_change_to_a_request_rings_unless_it_leaves_source_signature_and_body() {
+fn a_modified_request_triggers_a_sync_only_if_source_signature_and_body_are_intact() {
     let mut runtime = tokio::runtime::Builder::new_current_thread();
     let runtime = runtime.enable_all().build().unwrap();
     let good = request(SOURCE, OF_GITHUB, BODY).into_bytes();
@@ -265,7 +265,7 @@ fn no_change_to_a_request_rings_unless_it_leaves_source_signature_and_body() {
             *bytes.get_mut(at).unwrap() = byte;
         }
         let text = String::from_utf8_lossy(&bytes).into_owned();
-        // A request that has been made longer still comes to its end.
+        // An extended request still completes.
         bytes.extend([b'\n'; 1024]);
         let (rings, afterwards) = runtime.block_on(async {
             let hooks = Listening::start().await;

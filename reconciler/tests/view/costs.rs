@@ -59,7 +59,7 @@ fn cost(world: &World, follower: &mut Follower) -> ([u64; 4], usize) {
 }
 
 #[test]
-fn a_plan_looks_at_what_has_changed_and_at_nothing_else() {
+fn a_plan_evaluates_only_changed_objects() {
     let (mut world, mut follower) = settled();
     // The Policy is always checked, and with a Service the one that it depends on.
     assert_eq!(cost(&world, &mut follower), ([0, 1, 0, 0], 0));
@@ -91,7 +91,7 @@ fn another_kind_or_namespace_has_nothing_parsed_or_judged_again() {
 }
 
 #[test]
-fn more_foreign_files_than_faults_are_told_come_to_one_line_for_each_sort_and_are_read_once() {
+fn foreign_files_beyond_the_error_limit_give_one_line_for_each_type_and_are_read_once() {
     let mut world = World::new();
     for app in 0..MAX_DIAGNOSTICS {
         for version in ["argoproj.io/v1alpha1", "helm.toolkit.fluxcd.io/v2"] {
@@ -126,7 +126,7 @@ fn a_base_costs_no_more_than_a_plain_file_and_an_overlay_still_knows_what_all_ba
     let good = |cost: [u64; 2]| (cost, String::new());
     let world = &mut world;
     write(world, "prod.yaml", Some(document("Overlay", "prod", &spec)));
-    // The Policy and the Overlay are always checked, also for who asks for the plain objects.
+    // The Policy and the Overlay are always checked, also when the plain objects are selected.
     assert_eq!(write(world, "s/1.yaml", using(1)), good([1, 3]));
     world.declare(json!({"overlay": "prod"}));
     write(world, "s/2.yaml", using(2));

@@ -64,7 +64,7 @@ fn manifest(file: usize) -> impl Strategy<Value = Event> {
     text.prop_map(move |text| Event::Write(PATHS[file], Some(text)))
 }
 
-/// A file that says something about others.
+/// A file that affects others.
 fn around() -> impl Strategy<Value = Event> {
     let policy = |action| {
         let rule = "rule: 'object.spec.instances < 3', message: few, match: {kinds: [Service]}";
@@ -132,7 +132,7 @@ fn event() -> impl Strategy<Value = Event> {
     ]
 }
 
-/// Whether it is at fault depends on its bases: on a name, a variable, a kind or a Namespace.
+/// Whether it is valid depends on its bases: on a name, a variable, a kind or a Namespace.
 fn prod() -> impl Strategy<Value = Event> {
     let bases = select(vec![
         "a, c",
@@ -296,7 +296,7 @@ proptest! {
     #![proptest_config(ProptestConfig { max_shrink_iters: 100, ..ProptestConfig::with_cases(32) })]
 
     #[test]
-    fn after_any_history_what_is_kept_is_what_is_made_from_nothing(
+    fn after_any_history_the_incremental_plan_equals_one_from_scratch(
         first in (0..PATHS.len()).map(manifest).collect::<Vec<_>>(),
         history in proptest::collection::vec((event(), any::<bool>()), 24),
     ) {

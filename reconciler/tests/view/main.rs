@@ -1,4 +1,4 @@
-//! The plan that is kept is the one that is made from nothing, and costs what has changed.
+//! The incremental plan equals one made from scratch, and its cost follows the changes.
 #![expect(clippy::unwrap_used, clippy::indexing_slicing, reason = "tests")]
 
 mod costs;

@@ -94,7 +94,7 @@ impl World {
         world
     }
 
-    /// Declares the source again: with all rights, but for what is said here.
+    /// Declares the source again: with all permissions, except for these fields.
     pub(crate) fn declare(&mut self, mut spec: Value) {
         spec["git"] = json!({"url": "file:///shop"});
         spec["may"]["kinds"] = json!(["*", "Namespace", "Policy", "Framework"]);
@@ -138,7 +138,7 @@ pub(crate) struct Follower {
     pub(crate) loader: Loader,
     pub(crate) mirror: Mirror,
     pub(crate) compared: Comparison,
-    told: BTreeMap<String, Value>,
+    reported: BTreeMap<String, Value>,
 }
 
 impl Follower {
@@ -148,14 +148,17 @@ impl Follower {
             loader: Loader::new(world.judge.clone()),
             mirror: Mirror::default(),
             compared: Comparison::default(),
-            told: BTreeMap::new(),
+            reported: BTreeMap::new(),
         }
     }
 
     pub(crate) fn plan(&mut self, world: &World, revision: &Revision) -> (DesiredState, Plan) {
-        let gone = self.told.keys().filter(|it| !world.rows.contains_key(*it));
+        let gone = self
+            .reported
+            .keys()
+            .filter(|it| !world.rows.contains_key(*it));
         let keys = gone.chain(world.rows.keys());
-        let changed = keys.filter(|key| self.told.get(*key) != world.rows.get(*key));
+        let changed = keys.filter(|key| self.reported.get(*key) != world.rows.get(*key));
         let rows = changed.map(|key| Row {
             kind: RowKind::Object,
             key: key.clone(),
@@ -168,7 +171,7 @@ impl Follower {
             rows: rows.collect(),
         };
         self.mirror.apply_batch(batch, WallTime(1));
-        self.told = world.rows.clone();
+        self.reported = world.rows.clone();
         self.loader
             .set_options(self.mirror.load_options(SOURCE).unwrap());
         let (files, kinds) = (self.git.at(revision.clone()), &KINDS[world.kinds]);

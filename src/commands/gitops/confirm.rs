@@ -182,8 +182,11 @@ mod tests {
         assert_eq!(of(&digits.to_uppercase()), Ok(digits.to_owned()));
         // The kernel resolves a seven-digit prefix, regardless of the local repository.
         assert_eq!(of("1234567"), Ok("1234567".to_owned()));
-        let told = of("HAED").unwrap_err();
-        assert!(told.contains("cannot resolve revision 'HAED'"), "{told}");
+        let message = of("HAED").unwrap_err();
+        assert!(
+            message.contains("cannot resolve revision 'HAED'"),
+            "{message}"
+        );
     }
 
     #[test]
@@ -209,9 +212,12 @@ mod tests {
             more: 1300,
             ..hold("PruneGuard", true)
         };
-        let told = describe_hold(&guard);
-        assert!(told.starts_with("PruneGuard: it would go\n  - "), "{told}");
-        assert!(told.ends_with("\n  and 1300 more"), "{told}");
+        let reported = describe_hold(&guard);
+        assert!(
+            reported.starts_with("PruneGuard: it would go\n  - "),
+            "{reported}"
+        );
+        assert!(reported.ends_with("\n  and 1300 more"), "{reported}");
         assert_eq!(
             describe_hold(&hold("ForcePush", true)),
             "ForcePush: it would go"

@@ -447,7 +447,7 @@ mod tests {
 
     #[test]
     fn a_pin_is_listed_before_the_promotion_that_it_overrides() {
-        let said = |order: Order| Override {
+        let reported = |order: Order| Override {
             order,
             by: Principal::new("ada", "cli"),
             reason: String::new(),
@@ -458,7 +458,7 @@ mod tests {
         let orders = [Order::Promote, Order::Pin].into_iter();
         let orders = orders.filter_map(|order| "a".repeat(40).parse().ok().map(order));
         let source = SourceStatus {
-            overrides: orders.map(said).collect(),
+            overrides: orders.map(reported).collect(),
             ..SourceStatus::default()
         };
         let table = table(&[source], Palette::plain());

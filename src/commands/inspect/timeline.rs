@@ -287,7 +287,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_sparkline_tells_a_gap_from_zero_and_zero_from_little() {
+    fn a_sparkline_distinguishes_a_gap_zero_and_a_small_value() {
         let curve = vec![None, Some(0.0), Some(0.1), Some(50.0), Some(100.0)];
         assert_eq!(sparkline(&curve, 100.0), " ·▁▄█");
         assert_eq!(sparkline(&vec![Some(0.0)], 0.0), "·");

@@ -266,15 +266,15 @@ vol_2  data  db.1  shop       10Gi  agt_2  ready  0s   0s        node-2
 
     #[test]
     fn a_volume_that_could_not_grow_points_to_why() {
-        let told = |reason: &str| {
+        let reported = |reason: &str| {
             let row = json!({"kind": "Service", "namespace": "shop", "name": "db", "generation": 2,
                 "sync": "Synced", "health": "Healthy", "reason": reason, "message": "vol_1 has 5Gi",
                 "tasks": {"desired": 1, "running": 1, "healthy": 1}});
             resize_warning(&serde_json::from_value(row).unwrap())
         };
         let line = "vol_1 has 5Gi; see `kelson why Service/db -n shop`";
-        assert_eq!(told("VolumeSmall").as_deref(), Some(line));
-        assert_eq!(told("RolledBack"), None);
+        assert_eq!(reported("VolumeSmall").as_deref(), Some(line));
+        assert_eq!(reported("RolledBack"), None);
     }
 
     #[test]

@@ -31,7 +31,7 @@ pub(super) fn eventually<T>(what: &str, mut check: impl FnMut() -> Result<T>) ->
     })
 }
 
-/// Waits until a text contains a part.
+/// Waits until a string contains a part.
 pub(super) fn shows(part: &str, mut read: impl FnMut() -> Result<String>) -> Result<()> {
     eventually(part, || {
         let text = read()?;

@@ -134,8 +134,8 @@ fn launch(crew: &Crew, group: u32, offers: &[u32]) {
 }
 
 fn kill(tasks: &[&Task], reason: u32) {
-    let goes_on = |task: &&&Task| !task.ended() && task.flags & STOP_ASKED == 0;
-    for task in tasks.iter().filter(goes_on) {
+    let continues = |task: &&&Task| !task.ended() && task.flags & STOP_ASKED == 0;
+    for task in tasks.iter().filter(continues) {
         outcome::kill(&[0], &[task.id], &[reason]);
     }
 }
@@ -146,7 +146,7 @@ fn forget(tasks: &[&Task], group: u32) {
     }
 }
 
-/// Moves one crew on. `WAITING` means that it wants room.
+/// Advances one crew. `WAITING` means that it needs capacity.
 fn step(crew: &Crew, tasks: Vec<&Task>, offers: &[u32], group: u32, now: u64) -> Status {
     let current = |task: &&Task| task.generation == crew.generation;
     let (own, old): (Vec<_>, Vec<_>) = tasks.into_iter().partition(current);
@@ -227,7 +227,7 @@ impl Guest for Scheduler {
     fn ask(question: String, _arguments: String) -> Result<String, String> {
         match question.as_str() {
             "describe" => Ok(describe().to_string()),
-            // `validate` too: the schema says all.
+            // `validate` too: the schema is sufficient.
             _ => Err("unknown question".into()),
         }
     }

@@ -1,4 +1,4 @@
-//! The verbs of a line.
+//! The commands of a line.
 
 use std::collections::BTreeMap;
 use std::sync::{Mutex, PoisonError};
@@ -62,45 +62,45 @@ impl Guest for Probe {
     }
 }
 
-/// Takes nothing; a specification that is a word says what else to do.
+/// Takes nothing; a specification that is a string selects another behavior.
 fn validate(arguments: &str) -> Result<String, String> {
-    let says = |word: &str| arguments.ends_with(&format!(r#""spec":"{word}"}}"#));
-    if says("loop") {
+    let reports = |word: &str| arguments.ends_with(&format!(r#""spec":"{word}"}}"#));
+    if reports("loop") {
         spin();
     }
-    if says("set") {
+    if reports("set") {
         state::set(0, "key", b"value");
     }
-    if says("hoard") {
+    if reports("hoard") {
         std::hint::black_box(vec![1_u8; 40 << 20].leak());
     }
-    if says("unknown") {
+    if reports("unknown") {
         return Err(UNKNOWN.to_owned());
     }
-    if says("garbage") {
+    if reports("garbage") {
         return Ok("[]".to_owned());
     }
-    let told = format!(
+    let message = format!(
         "{arguments} {} {} {}",
         tables::workloads(0).id.len(),
         tables::config(),
         clock::wall()
     );
     Ok(format!(
-        r#"{{"problems":[{{"pointer":"/spec","message":{told:?}}}]}}"#
+        r#"{{"problems":[{{"pointer":"/spec","message":{message:?}}}]}}"#
     ))
 }
 
-/// Says what was asked and how many workloads there are; a verb may say what else to do.
+/// Returns the request and the number of workloads; a command may select another behavior.
 fn query(arguments: &str) -> Result<String, String> {
-    let is_verb = |word: &str| arguments.starts_with(&format!(r#"{{"verb":"{word}","#));
-    if is_verb("fail") {
+    let is_subcommand = |word: &str| arguments.starts_with(&format!(r#"{{"verb":"{word}","#));
+    if is_subcommand("fail") {
         return Err("no such verb".to_owned());
     }
-    if is_verb("garbage") {
+    if is_subcommand("garbage") {
         return Ok("{".to_owned());
     }
-    if is_verb("set") {
+    if is_subcommand("set") {
         state::set(0, "key", b"value");
     }
     Ok(format!(
@@ -131,13 +131,13 @@ fn obey(call: &str, now: u64, seed: u64) -> Result<(), String> {
         if words.next() == Some(call) {
             let verb = words.next().unwrap_or_default();
             let arguments: Vec<&str> = words.collect();
-            do_verb(verb, &arguments, now, seed)?;
+            run_command(verb, &arguments, now, seed)?;
         }
     }
     Ok(())
 }
 
-fn do_verb(verb: &str, arguments: &[&str], now: u64, seed: u64) -> Result<(), String> {
+fn run_command(verb: &str, arguments: &[&str], now: u64, seed: u64) -> Result<(), String> {
     let text = |i: usize| arguments.get(i).copied().unwrap_or_default();
     let number = |i: usize| text(i).parse::<u64>().unwrap_or_default();
     let small = |i: usize| text(i).parse::<u32>().unwrap_or_default();
@@ -318,7 +318,7 @@ fn grow() {
     }
 }
 
-/// Holds so many MiB at once, and says how many that were.
+/// Allocates this many MiB, and reports the amount.
 fn hold(count: u64) -> usize {
     let one = |_| std::hint::black_box(vec![1; 1 << 20]);
     let all: Vec<Vec<u8>> = (0..count).map(one).collect();
@@ -340,7 +340,7 @@ fn look() {
     }
 }
 
-/// Answers every offer in full, as a scheduler does that has more wishes than room.
+/// Takes every offer in full, as a scheduler does whose demand exceeds the capacity.
 fn take_all() {
     let mut launches = (
         Vec::new(),

@@ -1,4 +1,4 @@
-//! Does what the suite of all languages says: `tests/languages/treaty/README.md`.
+//! Implements the conformance suite of all languages: `tests/languages/treaty/README.md`.
 
 use serde_json::{Value, json};
 
@@ -51,7 +51,7 @@ impl Arguments<'_> {
     }
 
     fn texts(&self, place: usize) -> Vec<String> {
-        items(self.at(place)).iter().map(in_words).collect()
+        items(self.at(place)).iter().map(to_text).collect()
     }
 }
 
@@ -59,7 +59,7 @@ fn items(list: &Value) -> &[Value] {
     list.as_array().map_or(&[], Vec::as_slice)
 }
 
-fn in_words(value: &Value) -> String {
+fn to_text(value: &Value) -> String {
     value
         .as_str()
         .map_or_else(|| value.to_string(), str::to_owned)
@@ -70,7 +70,7 @@ fn parse(text: &str) -> Value {
 }
 
 fn part<'a>(whole: &'a Value, step: &Value) -> &'a Value {
-    let pointer = format!("/{}", in_words(step));
+    let pointer = format!("/{}", to_text(step));
     whole.pointer(&pointer).unwrap_or(&Value::Null)
 }
 
@@ -270,7 +270,7 @@ fn helps(name: &str, a: &Arguments<'_>) -> Option<Value> {
         "text" => a.text(1).repeat(count).into(),
         "times" => Value::Array(vec![a.at(1).clone(); count]),
         "range" => (a.number(1)..).take(count).collect(),
-        "join" => Value::String(a.0.iter().map(in_words).collect()),
+        "join" => Value::String(a.0.iter().map(to_text).collect()),
         "pick" => steps.map(|step| part(a.at(0), step).clone()).collect(),
         "at" => steps.fold(a.at(0), part).clone(),
         "described" => crate::probe::description().len().into(),
@@ -306,7 +306,7 @@ fn evaluate(script: &Value, round: usize) -> Result<Value, String> {
     }
 }
 
-fn go_on(call: u64, scripts: &[Value]) -> Result<(), String> {
+fn continue_call(call: u64, scripts: &[Value]) -> Result<(), String> {
     let done: usize = kept("~").and_then(|it| it.parse().ok()).unwrap_or(0);
     let script = scripts.get(done).ok_or("there is no script")?;
     if done + 1 < scripts.len() {
@@ -331,7 +331,7 @@ pub(crate) fn turn() -> Result<(), String> {
     for (call, verb) in calls.call.into_iter().zip(calls.verb) {
         let arguments = parse(&tables::call_arguments(call).unwrap_or_default());
         if verb == "do" {
-            go_on(call, items(&arguments))?;
+            continue_call(call, items(&arguments))?;
         } else if verb == "always" {
             evaluate(&arguments, 0)?;
         }

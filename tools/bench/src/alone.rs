@@ -1,4 +1,4 @@
-//! A member alone with a crowd of tasks: a real log, a real disk, and nobody who schedules.
+//! A single member with many tasks: a real log, a real disk, and no scheduler.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -21,12 +21,12 @@ use serde_json::json;
 use crate::crowd::Crowd;
 use crate::revision::revision;
 
-/// Lays a data directory whose snapshot holds so many tasks, of 1,000 workloads on 5,000 agents.
-/// All of them run; they are of a kind that nobody schedules here.
+/// Writes a data directory whose snapshot has this many tasks, of 1,000 workloads on 5,000 agents.
+/// All of them run; no scheduler here handles their kind.
 ///
 /// # Errors
 /// It cannot be written.
-pub fn lay_crowd(folder: &Path, tasks: u64) -> Result<()> {
+pub fn write_crowd(folder: &Path, tasks: u64) -> Result<()> {
     let description = Description {
         name: "service".to_owned(),
         version: "1".to_owned(),
@@ -42,7 +42,7 @@ pub fn lay_crowd(folder: &Path, tasks: u64) -> Result<()> {
     let component = Digest::of(b"nobody runs it");
     let mut crowd = Crowd::new(5000, workloads, tasks / workloads, component, description)?;
     crowd.launch(tasks, |_| ())?;
-    crowd.say((1..=tasks).map(TaskId), 1, TaskState::Running, |_| ())?;
+    crowd.report_states((1..=tasks).map(TaskId), 1, TaskState::Running, |_| ())?;
     let state = crowd.state;
     let index = state.index.0;
     let cluster = ClusterId::from_bytes([7; 16]);

@@ -9,8 +9,8 @@ use kelson_model::request::{Beginning, Request, Submission};
 use kelson_testkit::{Look, Members, wait_for};
 use serde_json::Value;
 
+use crate::admin_client::AdminClient;
 use crate::revision::revision;
-use crate::way::Way;
 
 /// How long it may take until the kernel knows a kind.
 const PATIENCE: Duration = Duration::from_secs(300);
@@ -18,7 +18,7 @@ const PATIENCE: Duration = Duration::from_secs(300);
 /// Asks one thing after another.
 #[derive(Debug)]
 pub struct Client {
-    way: Way,
+    admin_client: AdminClient,
     began: Beginning,
     sequence: u64,
     /// How many revisions were accepted.
@@ -31,10 +31,10 @@ impl Client {
     /// # Errors
     /// When it does not answer.
     pub fn begin(members: &Members) -> Result<Client> {
-        let way = Way::new(members)?;
-        let began = way.ask(members.address(0)?, "GET", "/v1/client", "")?;
+        let admin_client = AdminClient::new(members)?;
+        let began = admin_client.ask(members.address(0)?, "GET", "/v1/client", "")?;
         Ok(Client {
-            way,
+            admin_client,
             began: serde_json::from_value(began)?,
             sequence: 0,
             revisions: 0,
@@ -43,8 +43,8 @@ impl Client {
 
     /// Its way to the members.
     #[must_use]
-    pub fn way(&self) -> &Way {
-        &self.way
+    pub fn admin_client(&self) -> &AdminClient {
+        &self.admin_client
     }
 
     /// Asks one member for a change; gives how long the answer took.
@@ -62,7 +62,8 @@ impl Client {
         };
         let body = serde_json::to_string(&submission)?;
         let begun = Instant::now();
-        self.way.ask(address, "POST", "/v1/requests", &body)?;
+        self.admin_client
+            .ask(address, "POST", "/v1/requests", &body)?;
         Ok(begun.elapsed())
     }
 
@@ -72,7 +73,7 @@ impl Client {
     /// It is late.
     pub fn wait_for_kind(&self, address: &str, kind: &str) -> Result<()> {
         wait_for("the kind is known", PATIENCE, || {
-            let kinds = self.way.ask(address, "GET", "/v1/kinds", "")?;
+            let kinds = self.admin_client.ask(address, "GET", "/v1/kinds", "")?;
             let items = kinds.get("items").and_then(Value::as_array);
             let mut names = items
                 .into_iter()

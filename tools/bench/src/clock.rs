@@ -13,7 +13,7 @@ pub fn cpu_time() -> Duration {
     Duration::from_secs(seconds) + Duration::from_nanos(nanos)
 }
 
-/// Does some work, and says what it came to and how much wall and processor time it took.
+/// Runs some work, and returns its result, its wall time and its processor time.
 pub fn timed<T>(work: impl FnOnce() -> T) -> (T, Duration, Duration) {
     let (begun, used) = (Instant::now(), cpu_time());
     let done = work();
@@ -24,8 +24,8 @@ pub fn timed<T>(work: impl FnOnce() -> T) -> (T, Duration, Duration) {
     )
 }
 
-/// The most memory that a process has held (`VmHWM`), in bytes; absent where the system does not
-/// say, or the process is gone.
+/// The peak resident memory of a process (`VmHWM`), in bytes; `None` if the system does not report
+/// it, or the process is gone.
 #[must_use]
 pub fn peak_memory(pid: u32) -> Option<u64> {
     let status = std::fs::read_to_string(format!("/proc/{pid}/status")).ok()?;
@@ -34,14 +34,13 @@ pub fn peak_memory(pid: u32) -> Option<u64> {
     Some(kib * 1024)
 }
 
-/// What this process holds in memory now that is its own, in bytes; absent where the system does
-/// not say.
+/// The private resident memory of this process, in bytes; `None` if the system does not report it.
 #[must_use]
 pub fn memory() -> Option<u64> {
     memory_of(std::process::id())
 }
 
-/// The same of any process; absent where it is gone as well.
+/// The same of any process; also `None` if it is gone.
 #[must_use]
 pub fn memory_of(pid: u32) -> Option<u64> {
     let status = std::fs::read_to_string(format!("/proc/{pid}/status")).ok()?;

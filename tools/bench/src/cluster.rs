@@ -13,18 +13,18 @@ use crate::fleet::Fleet;
 use crate::options::Options;
 use crate::placed::Placed;
 
-/// How long nothing may come of what was asked for before this gives up.
+/// The timeout for a lack of progress.
 const PATIENCE: Duration = Duration::from_secs(60);
-/// Between two looks.
+/// The polling interval.
 const LOOK: Duration = Duration::from_millis(5);
-/// What a member says of the planning of its rounds.
+/// A member's metrics of round planning.
 const PLANNED: [&str; 2] = ["kelson_round_seconds_sum", "kelson_round_seconds_count"];
 
 /// Members as processes, over TLS, with their logs on the disk of the build, and simulated
 /// agents. The first member leads.
 #[derive(Debug)]
 pub struct Cluster {
-    /// Asks for changes.
+    /// Submits changes.
     pub client: Client,
     /// The agents.
     pub fleet: Fleet,
@@ -33,7 +33,7 @@ pub struct Cluster {
 }
 
 impl Cluster {
-    /// Founds a cluster, and waits until all agents are attached.
+    /// Bootstraps a cluster, and waits until all agents are attached.
     ///
     /// # Errors
     /// When a part of it does not come up.
@@ -42,10 +42,10 @@ impl Cluster {
         Cluster::with(Members::raise_in(folder, options.members)?, plan)
     }
 
-    /// Lets agents join members that there are, and waits until all are attached.
+    /// Joins agents to existing members, and waits until all are attached.
     ///
     /// # Errors
-    /// When they do not come.
+    /// They do not attach.
     pub fn with(members: Members, plan: Plan) -> Result<Cluster> {
         crate::compile_cache::fill()?;
         members.lead(0)?;
@@ -83,7 +83,7 @@ impl Cluster {
         let running = (0..).take_while(|member| self.members.pid(*member).is_some());
         let won = |member| {
             self.members
-                .said(member)
+                .log_output(member)
                 .matches("this member leads")
                 .count()
         };
@@ -93,14 +93,14 @@ impl Cluster {
     /// For how long the member has planned rounds, in ms, and how many, as it measures that itself.
     ///
     /// # Errors
-    /// It does not say.
+    /// It does not report that.
     pub fn planned(&self) -> Result<[f64; 2]> {
         let address = self.address()?;
-        let [sum, count] = PLANNED.map(|name| self.client.way().measured(&address, name));
+        let [sum, count] = PLANNED.map(|name| self.client.admin_client().measured(&address, name));
         Ok([sum? * 1e3, count?])
     }
 
-    /// Waits until nothing is under way any more; in a quick run it is not waited for.
+    /// Waits until nothing is in progress; a quick run does not wait.
     ///
     /// # Errors
     /// When the member does not answer.
@@ -108,23 +108,23 @@ impl Cluster {
         if options.is_quick {
             return Ok(());
         }
-        self.client.way().rest(&self.address()?)
+        self.client.admin_client().rest(&self.address()?)
     }
 
-    /// Has a revision accepted that asks for these objects, and waits until so many tasks more run.
+    /// Submits a revision with these objects, and waits until this many more tasks run.
     ///
     /// # Errors
-    /// The revision is refused, or nothing more comes of it.
+    /// The revision is refused, or progress stops.
     pub fn place(&mut self, objects: &[DesiredObject], tasks: u64) -> Result<Placed> {
         let address = self.address()?;
         self.wait_for(tasks, |cluster| cluster.client.accept(&address, objects))
     }
 
-    /// Begins something, which says when that was, and waits until the kernel has acknowledged of
-    /// so many tasks more that they run.
+    /// Starts an operation, which returns its start time, and waits until the kernel has
+    /// acknowledged this many more tasks as running.
     ///
     /// # Errors
-    /// It cannot be begun, or nothing more comes of it.
+    /// It cannot be started, or progress stops.
     pub fn wait_for(
         &mut self,
         tasks: u64,

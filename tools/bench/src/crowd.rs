@@ -1,4 +1,4 @@
-//! A kernel's state with a crowd of tasks, made as a member makes it: by applying commands.
+//! A kernel's state with many tasks, built as a member builds it: by applying commands.
 
 use std::collections::BTreeMap;
 
@@ -46,8 +46,8 @@ fn seat() -> SeatId {
 }
 
 impl Crowd {
-    /// A cluster of agents of 8 cpus and 30 GB each, and of workloads without tasks, which a
-    /// component serves that says this of itself.
+    /// A cluster of agents of 8 CPUs and 30 GB each, and of workloads without tasks, served by a
+    /// component with this description.
     ///
     /// # Errors
     /// A command is refused.
@@ -134,7 +134,7 @@ impl Crowd {
     /// agents; `each` is called after every turn.
     ///
     /// # Errors
-    /// A turn is void, or refused something.
+    /// A turn aborts, or an operation is refused.
     pub fn launch(&mut self, tasks: u64, mut each: impl FnMut(&State)) -> Result<()> {
         let first = self.state.last_task.0;
         for begin in (first..first + tasks).step_by(usize::try_from(LAUNCHES)?) {
@@ -172,12 +172,12 @@ impl Crowd {
         Ok(())
     }
 
-    /// Lets every agent say of its share of these tasks where they stand; `each` is called after
-    /// every agent.
+    /// Lets every agent report the state of its share of these tasks; `each` is called after every
+    /// agent.
     ///
     /// # Errors
     /// An agent is refused.
-    pub fn say(
+    pub fn report_states(
         &mut self,
         tasks: impl Iterator<Item = TaskId>,
         sequence: u64,
@@ -220,7 +220,8 @@ impl Crowd {
 }
 
 fn framework(component: Digest, mut description: Description) -> InstallFramework {
-    // A crowd has no sidecars, and its cluster the first version, which knows no lists of them.
+    // These tasks have no sidecars, and their cluster has the first version, which has no lists of
+    // them.
     for kind in &mut description.kinds {
         kind.templates.truncate(1);
     }

@@ -11,7 +11,7 @@ use tokio::runtime::{Builder, Runtime};
 /// No agent moves for a lease after a member has come back: so long, and some heartbeats.
 const AT_REST: Duration = Duration::from_secs(15);
 
-/// How long attaching may take until this gives up.
+/// The timeout for attaching.
 const PATIENCE: Duration = Duration::from_secs(300);
 
 /// Agents that have joined members. They end when it is dropped.
@@ -26,7 +26,7 @@ impl Fleet {
     /// Lets all agents join, and begins to attach them.
     ///
     /// # Errors
-    /// When the cluster does not let them in.
+    /// The cluster does not admit them.
     pub fn join(members: &Members, plan: Plan) -> Result<Fleet> {
         let runtime = Builder::new_multi_thread()
             .worker_threads(2)
@@ -49,13 +49,13 @@ impl Fleet {
         })
     }
 
-    /// How the agents do.
+    /// The status of the agents.
     #[must_use]
     pub fn board(&self) -> &FleetMetrics {
         self.fleet.metrics()
     }
 
-    /// Lets all agents end and start again; their tasks go on.
+    /// Restarts all agents; their tasks keep running.
     pub fn restart(&self) {
         self.fleet.restart();
     }
@@ -64,7 +64,7 @@ impl Fleet {
     /// first discovery streams.
     ///
     /// # Errors
-    /// When that takes too long; with how many have.
+    /// It times out; the error has the number of agents that have.
     pub fn settle(&self, since: Instant) -> Result<()> {
         wait_for("all agents are attached", PATIENCE, || {
             let tally = self.board().tally(since);
@@ -77,11 +77,11 @@ impl Fleet {
         })
     }
 
-    /// Waits until all members are there and the agents have spread over them; gives the one that
-    /// leads then. Where agents go on moving, that is said.
+    /// Waits until all members are up and the agents have spread over them, and returns the leader.
+    /// It logs if agents keep moving.
     ///
     /// # Errors
-    /// When the members do not come to have a leader.
+    /// The members elect no leader.
     pub fn rest(&self, members: &Members) -> Result<usize> {
         members.settle()?;
         let spread = wait_for("the agents have spread", PATIENCE, || {

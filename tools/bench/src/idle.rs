@@ -1,5 +1,4 @@
-//! Rounds in which nobody is given anything: what it costs a member to find that out whenever
-//! something else changes.
+//! Rounds without offers: what they cost a member after each unrelated change.
 
 use std::time::Duration;
 
@@ -23,7 +22,7 @@ pub struct Idle {
 }
 
 impl Idle {
-    /// Changes a namespace in which nothing is, so many times, one after another.
+    /// Changes an empty namespace this many times, sequentially.
     ///
     /// # Errors
     /// The member does not answer, or refuses it.

@@ -39,8 +39,8 @@ impl Keeper {
             command.arg("framework").args(arguments).env("PATH", &path);
             command.env("XDG_CACHE_HOME", home.path());
             let done = command.current_dir(folder).output()?;
-            let said = String::from_utf8_lossy(&done.stderr);
-            ensure!(done.status.success(), "{said}");
+            let output = String::from_utf8_lossy(&done.stderr);
+            ensure!(done.status.success(), "{output}");
             Ok(())
         };
         kelson(home.path(), &["new", "--lang", language, &name])?;

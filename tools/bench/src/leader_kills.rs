@@ -38,7 +38,7 @@ fn ahead<T>(start: impl FnOnce() -> Result<T>) -> Result<T> {
 /// What came of all kills.
 #[derive(Default)]
 pub(crate) struct Found {
-    pub(crate) calm: Series,
+    pub(crate) unloaded: Series,
     pub(crate) answered: Series,
     pub(crate) placed: Series,
     pub(crate) attached: Series,
@@ -90,8 +90,7 @@ impl Cluster {
         self.fleet.board().tally(self.begun)
     }
 
-    /// Has all tasks run, and waits until nothing is under way any more; gives how long the tasks
-    /// took.
+    /// Starts all tasks and waits until nothing is in progress. Returns how long the tasks took.
     pub(crate) fn raise(&mut self, tasks: usize, kills: usize) -> Result<Duration> {
         let leader = self.members.address(self.members.settle()?)?;
         let mut objects = self.services(tasks, self.service_tasks)?;
@@ -110,7 +109,7 @@ impl Cluster {
             })
         })?;
         let took = begun.elapsed();
-        self.client.way().rest(leader)?;
+        self.client.admin_client().rest(leader)?;
         Ok(took)
     }
 
@@ -129,7 +128,7 @@ impl Cluster {
     /// nothing go wrong; gives how many elections there were.
     pub(crate) fn burden(&mut self, tasks: usize, span: Duration) -> Result<f64> {
         let member = self.members.address(self.members.settle()?)?;
-        let term = |client: &Client| client.way().measured(member, "kelson_raft_term");
+        let term = |client: &Client| client.admin_client().measured(member, "kelson_raft_term");
         let (before, begun) = (term(&self.client)?, Instant::now());
         for most in [
             self.service_tasks - self.service_tasks / 10,
@@ -138,7 +137,7 @@ impl Cluster {
         .into_iter()
         .cycle()
         {
-            // Whoever is killed next finds all tasks there.
+            // The next member to be killed has all tasks.
             if begun.elapsed() >= span && most < self.service_tasks {
                 break;
             }
@@ -146,7 +145,7 @@ impl Cluster {
             self.client.accept(member, &objects)?;
         }
         let elections = term(&self.client)? - before;
-        self.client.way().rest(member)?;
+        self.client.admin_client().rest(member)?;
         Ok(elections)
     }
 
@@ -161,9 +160,9 @@ impl Cluster {
         for weight in 1..=CHANGES {
             let namespace = "bench".parse()?;
             let change = Request::SetNamespace(SetNamespace { namespace, weight });
-            found.calm.push(self.client.change(&other, change)?);
+            found.unloaded.push(self.client.change(&other, change)?);
         }
-        let index = self.client.way().applied(&other)?;
+        let index = self.client.admin_client().applied(&other)?;
         let query = format!("kinds=task&resume={index}");
         let watch = Watch::open(&self.http, &format!("https://{other}"), &query)?;
         let one_more = Request::SetField(SetField {

@@ -1,14 +1,14 @@
-//! What the benches share: samples and their summary, facts about the machine, the results file,
+//! What the benchmarks share: samples and their summary, facts about the host, the results file,
 //! and plots.
 //!
 //! Each workload is a file in `src/workloads`, and `cargo xtask bench NAME [--quick]` runs it in a
-//! release build. This room decides how figures are written down. It never says whether a figure is
-//! good enough for a change to pass: a bench is no test, and nothing of it runs inside `cargo
-//! test`.
+//! release build. This crate decides how figures are recorded. It never decides whether a change
+//! passes: a benchmark is not a test, and none runs inside `cargo test`.
 //!
 //! Read next: `README.md` (what each workload measures, its goals, and how far it is), [`Report`]
 //! (the results file).
 
+mod admin_client;
 mod alone;
 mod branch;
 mod client;
@@ -46,10 +46,10 @@ mod tenant;
 mod traffic;
 mod trial;
 mod watch;
-mod way;
 mod workloads;
 
-pub use alone::{Insider, config_alone, lay_crowd, start_alone};
+pub use admin_client::AdminClient;
+pub use alone::{Insider, config_alone, start_alone, write_crowd};
 pub use branch::move_branch;
 pub use client::Client;
 pub use clock::{cpu_time, cpu_time_of, memory, memory_of, peak_memory, timed};
@@ -64,7 +64,7 @@ pub use machine::Machine;
 pub use measure::{Bound, Figure, Goal, Measure, Ratio};
 pub use native::Native;
 pub use newcomer::Newcomer;
-pub use openb::{GpuMachine, GpuTask, OpenB};
+pub use openb::{GpuNode, GpuTask, OpenB};
 pub use options::Options;
 pub use packers::Packer;
 pub use placed::Placed;
@@ -77,5 +77,4 @@ pub use service::{lasting_service, object, service, service_with};
 pub use tenant::Tenant;
 pub use trial::Trial;
 pub use watch::{Batch, Watch};
-pub use way::Way;
 pub use workloads::run;

@@ -146,7 +146,7 @@ mod tests {
     }
 
     #[test]
-    fn every_answer_counts_and_one_that_is_no_is_told() {
+    fn every_response_counts_and_a_refusal_is_reported() {
         let runtime = Builder::new_multi_thread().enable_all().build().unwrap();
         let load = |patience: Vec<u64>, millis| {
             let callers = patience.into_iter().map(Patient).collect();

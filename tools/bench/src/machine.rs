@@ -1,4 +1,4 @@
-//! Facts about the machine that a figure is from.
+//! Facts about the host on which a figure was measured.
 
 use serde::Serialize;
 
@@ -6,7 +6,7 @@ use serde::Serialize;
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
-/// The machine, as its system describes it; what it does not say is absent.
+/// The host, as its system describes it; what the system does not report is absent.
 #[derive(Debug, Clone, PartialEq, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Machine {
@@ -24,7 +24,7 @@ pub struct Machine {
 }
 
 impl Machine {
-    /// Looks at this machine, now.
+    /// Inspects this host.
     #[must_use]
     pub fn here() -> Machine {
         let read = |path: &str| std::fs::read_to_string(path).ok();

@@ -1,4 +1,4 @@
-//! One figure of a workload: what was measured, how it is spread, what it is held against.
+//! One figure of a workload: what was measured, its distribution, and its baseline.
 
 use serde::{Deserialize, Serialize, Serializer};
 
@@ -8,28 +8,28 @@ use crate::series::Series;
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Measure {
-    /// What, in a few words.
+    /// A short description.
     pub name: String,
-    /// `ms` unless it says otherwise.
+    /// The unit, `ms` by default.
     pub unit: String,
     /// How many samples.
     pub samples: usize,
-    /// Half of the samples were no more.
+    /// The median.
     #[serde(serialize_with = "short")]
     pub p50: f64,
-    /// 99 of a hundred were no more; with fewer samples than that, the largest.
+    /// The 99th percentile; with fewer than 100 samples, the maximum.
     #[serde(serialize_with = "short")]
     pub p99: f64,
     /// The largest.
     #[serde(serialize_with = "short")]
     pub max: f64,
-    /// How many a second, one after another, at the median; of times only.
+    /// The sequential rate per second at the median; only for durations.
     #[serde(
         skip_serializing_if = "Option::is_none",
         serialize_with = "short_maybe"
     )]
     pub rate: Option<f64>,
-    /// What is aimed at.
+    /// Its goals.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub goals: Vec<Goal>,
     /// How it compares with the reference of the same run.
@@ -37,7 +37,7 @@ pub struct Measure {
     pub ratio: Option<Ratio>,
 }
 
-/// What is aimed at. Whoever misses it has failed no test.
+/// A goal. Missing it fails no test.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Goal {
@@ -84,7 +84,7 @@ pub struct Ratio {
 }
 
 impl Measure {
-    /// Sums up samples of milliseconds.
+    /// Summarizes samples of milliseconds.
     #[must_use]
     pub fn of(name: impl Into<String>, series: &Series) -> Measure {
         let p50 = series.p50();
@@ -94,7 +94,7 @@ impl Measure {
         }
     }
 
-    /// Sums up samples of another unit.
+    /// Summarizes samples of another unit.
     #[must_use]
     pub fn of_unit(name: impl Into<String>, unit: &str, series: &Series) -> Measure {
         Measure {
@@ -110,13 +110,13 @@ impl Measure {
         }
     }
 
-    /// Adds what is aimed at of `p50`.
+    /// Adds a goal for `p50`.
     #[must_use]
     pub fn p50_at_most(self, at_most: f64) -> Measure {
         self.goal(Figure::P50, Bound::AtMost(at_most))
     }
 
-    /// Adds what is aimed at of `p99`.
+    /// Adds a goal for `p99`.
     #[must_use]
     pub fn p99_at_most(self, at_most: f64) -> Measure {
         self.goal(Figure::P99, Bound::AtMost(at_most))
@@ -174,7 +174,7 @@ impl Measure {
     }
 }
 
-/// Four digits say all that a measurement can.
+/// A measurement has at most four significant digits.
 fn short<S: Serializer>(value: &f64, serializer: S) -> Result<S::Ok, S::Error> {
     serializer.serialize_f64(rounded(*value))
 }

@@ -1,8 +1,8 @@
-//! The built-in scheduler without its sandbox: the same program, compiled for this machine. It is
-//! shown the same rows in the same columns, on the stage that the SDK has for native tests.
+//! The built-in scheduler without its sandbox: the same code, compiled natively. It gets the same
+//! rows and columns, through the SDK's harness for native tests.
 //!
-//! *Caveats:* it does what happens until all tasks of new Services run; where more is asked for,
-//! that is an error. What a seat writes as its state stays here.
+//! *Caveats:* it supports only what happens until all tasks of new Services run; any other
+//! operation is an error. A seat's state is not stored.
 
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
@@ -42,22 +42,22 @@ pub struct Native {
 }
 
 impl Native {
-    /// Takes a turn, as the host of the sandbox does. Every turn must become true.
+    /// Runs a turn, as the host of the sandbox does. Every turn must commit.
     ///
     /// # Errors
-    /// The scheduler says so, or it asks for something that is not known here.
+    /// The scheduler fails, or requests an unsupported operation.
     pub fn turn(&mut self, request: &TurnRequest) -> Result<TurnOutcome> {
         let (runner, stage) = match self.seats.entry(request.seat.clone()) {
             Entry::Occupied(known) => known.into_mut(),
             Entry::Vacant(place) => {
                 let (mut runner, mut stage) = (Runner::<Service>::default(), Stage::default());
-                lay_out(&mut stage, request, &request.view.all_rows());
+                show_rows(&mut stage, request, &request.view.all_rows());
                 runner.restore(&stage).map_err(Error::msg)?;
                 stage.take();
                 place.insert((runner, stage))
             }
         };
-        lay_out(stage, request, &request.changed);
+        show_rows(stage, request, &request.changed);
         let offers = (0..).zip(&request.offers).map(|(id, offer)| sdk::Offer {
             id,
             key: offer.key,
@@ -82,8 +82,8 @@ impl Native {
     }
 }
 
-/// Shows these rows, and what the newest generations of workloads say.
-fn lay_out(stage: &mut Stage, request: &TurnRequest, rows: &SeatRows) {
+/// Shows these rows, and the specifications of the newest generations of workloads.
+fn show_rows(stage: &mut Stage, request: &TurnRequest, rows: &SeatRows) {
     stage.wall = request.wall.0;
     stage.workloads = rows.workloads.iter().map(workload).collect();
     stage.tasks = rows
@@ -183,7 +183,7 @@ fn agent(row: &AgentRow) -> sdk::Agent {
     }
 }
 
-/// What is asked for, in the order in which the SDK hands it over.
+/// The requested operations, in the order in which the SDK submits them.
 fn outcome(request: &TurnRequest, asked: Asked) -> Result<TurnOutcome> {
     let ends = asked.kills.len() + asked.forgets.len() + asked.quarantined.len();
     let words = asked.notes.len() + asked.replies.len() + asked.sent.len();
@@ -213,20 +213,22 @@ fn outcome(request: &TurnRequest, asked: Asked) -> Result<TurnOutcome> {
         let group = launch.group;
         operations.push(Operation { group, op });
     }
-    for said in asked.statuses {
+    for reported in asked.statuses {
         let op = Op::SetStatus {
-            workload: WorkloadId(said.workload),
-            generation: said.generation,
-            health: meaning(&HEALTHS, said.health)?,
-            rollout: meaning(&ROLLOUTS, said.rollout)?,
-            reason: said.reason,
-            message: said.message,
+            workload: WorkloadId(reported.workload),
+            generation: reported.generation,
+            health: meaning(&HEALTHS, reported.health)?,
+            rollout: meaning(&ROLLOUTS, reported.rollout)?,
+            reason: reported.reason,
+            message: reported.message,
         };
         if !request.view.is_status_unchanged(&op) {
             operations.push(alone(op));
         }
     }
-    let wanted = asked.demand.map(|rows| rows.iter().map(wish).collect());
+    let wanted = asked
+        .demand
+        .map(|rows| rows.iter().map(demand_of).collect());
     let changes = wanted.map(|rows: Vec<Demand>| demand_changes(&request.view.demand(), &rows));
     Ok(TurnOutcome {
         operations,
@@ -242,7 +244,7 @@ fn meaning<T: Copy>(all: &[T], number: u32) -> Result<T> {
     all.get(place).copied().context("a number without meaning")
 }
 
-fn wish(row: &Stated) -> Demand {
+fn demand_of(row: &Stated) -> Demand {
     Demand {
         key: row.key,
         workload: WorkloadId(row.workload),

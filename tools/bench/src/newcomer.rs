@@ -1,4 +1,4 @@
-//! Somebody who wants one task more, again and again, beside whatever else a cluster does.
+//! A client that repeatedly requests one more task, beside the cluster's other load.
 
 use std::time::{Duration, Instant};
 
@@ -22,11 +22,11 @@ const SLOW: Duration = Duration::from_secs(1);
 /// Between two of them.
 const PAUSE: Duration = Duration::from_millis(100);
 
-/// Sets one Service after another from no task to one, in a namespace where nothing else is, and
-/// has a watch there tell when it runs.
+/// Scales one Service after another from zero to one, in an otherwise empty namespace, and watches
+/// for its task to run.
 #[derive(Debug)]
 pub struct Newcomer {
-    /// Where it comes to.
+    /// The member that it connects to.
     pub cluster: Cluster,
     watch: Watch,
     /// How many Services have their task.
@@ -55,10 +55,10 @@ impl Newcomer {
         })
     }
 
-    /// Asks for one task more, again and again: how long each takes until it runs.
+    /// Repeatedly requests one more task, and returns how long each takes to run.
     ///
     /// # Errors
-    /// One does not come to run, or there is no Service left.
+    /// A task does not run, or there is no Service left.
     pub fn take(&mut self, samples: usize) -> Result<Series> {
         let elections = self.cluster.elections();
         Series::take(samples, |sample| {

@@ -1,5 +1,5 @@
-//! OpenB, the trace of a production cluster: machines with gpus, and tasks that take some or a
-//! share of one. It is read from a folder with `nodes.csv` and `pods.csv`, as it was published.
+//! OpenB, the trace of a production cluster: nodes with GPUs, and tasks that take some or a share
+//! of one. It is read from a folder with `nodes.csv` and `pods.csv`, as it was published.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -9,9 +9,9 @@ use anyhow::{Context, Result, ensure};
 /// A whole gpu, in thousandths.
 const WHOLE: u64 = 1000;
 
-/// What a machine has, or has left.
+/// The total or free resources of a node.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct GpuMachine {
+pub struct GpuNode {
     /// Thousandths of a cpu.
     pub cpus: u64,
     /// Mebibytes.
@@ -43,18 +43,18 @@ impl GpuTask {
     }
 }
 
-impl GpuMachine {
-    /// Whether there is room for a task.
+impl GpuNode {
+    /// Whether a task fits.
     pub(crate) fn fits(&self, task: GpuTask) -> bool {
         let enough = self.gpus.iter().filter(|free| **free >= task.share());
         self.cpus >= task.cpus && self.memory >= task.memory && enough.count() >= task.count()
     }
 }
 
-/// The machines that have gpus, and the tasks.
+/// The nodes that have GPUs, and the tasks.
 #[derive(Debug, Clone)]
 pub struct OpenB {
-    machines: Vec<GpuMachine>,
+    machines: Vec<GpuNode>,
     pub(crate) tasks: Vec<GpuTask>,
 }
 
@@ -65,7 +65,7 @@ impl OpenB {
     /// The files are not there, or are others.
     pub fn read(folder: &Path) -> Result<Self> {
         let amount = |row: &BTreeMap<String, u64>, name| row.get(name).copied().unwrap_or(0);
-        let machine = |row: BTreeMap<String, u64>| GpuMachine {
+        let machine = |row: BTreeMap<String, u64>| GpuNode {
             cpus: amount(&row, "cpu_milli"),
             memory: amount(&row, "memory_mib"),
             gpus: (0..amount(&row, "gpu")).map(|_| WHOLE).collect(),
@@ -94,9 +94,9 @@ impl OpenB {
         self.machines.iter().flat_map(|row| &row.gpus).sum()
     }
 
-    /// The machines in an order of the seed's.
+    /// The nodes, shuffled by the seed.
     #[must_use]
-    pub fn machines(&self, seed: u64) -> Vec<GpuMachine> {
+    pub fn machines(&self, seed: u64) -> Vec<GpuNode> {
         let mut machines = self.machines.clone();
         Dice::of(seed).shuffle(&mut machines);
         machines

@@ -1,4 +1,4 @@
-//! What a workload is told on its command line.
+//! The command-line options of a workload.
 
 use std::path::PathBuf;
 
@@ -13,7 +13,7 @@ type Size = (&'static str, usize, usize);
 /// How a workload runs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Options {
-    /// Whether it is scaled down so that it ends soon, or was told other sizes than its own.
+    /// Whether it is scaled down to end soon, or has other sizes than its defaults.
     pub is_quick: bool,
     /// How many members place tasks: `--members`, else one.
     pub members: usize,
@@ -22,7 +22,7 @@ pub struct Options {
 }
 
 impl std::fmt::Display for Options {
-    /// Says what places tasks.
+    /// Describes what places tasks.
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         match self.members {
             1 => f.write_str("one member as a process"),
@@ -40,9 +40,9 @@ impl Options {
         Ok(Self::with_sizes([])?.0)
     }
 
-    /// Reads the arguments of a program whose sizes may be told, as `--NAME NUMBER`, or all at once
-    /// by their share of a whole run, as `--scale 0.1`. Each is known by its name, what it is, and
-    /// what it is in a quick run; they are given in the same order.
+    /// Reads the arguments of a benchmark whose sizes can be set, as `--NAME NUMBER`, or all
+    /// together as a share of a full run, as `--scale 0.1`. Each has a name, a default, and a value
+    /// for quick runs; they are returned in the same order.
     ///
     /// # Errors
     /// When there is an argument that is not known, or no number.
@@ -51,10 +51,10 @@ impl Options {
         Ok(Self::of(&matches, known))
     }
 
-    /// The same for a program that also has to be told a folder, as `--NAME FOLDER`.
+    /// The same for a benchmark that also requires a folder, as `--NAME FOLDER`.
     ///
     /// # Errors
-    /// As above, and where the folder is not told.
+    /// As above, or the folder is missing.
     pub fn with_folder<const N: usize>(
         name: &'static str,
         known: [Size; N],
@@ -90,16 +90,16 @@ impl Options {
         let kept_as = matches
             .get_one::<String>("keep")
             .map(|name| &*name.clone().leak());
-        let told = known.map(|(name, ..)| matches.get_one::<usize>(name).copied());
+        let reported = known.map(|(name, ..)| matches.get_one::<usize>(name).copied());
         let mut sizes = known.map(|(_, whole, quick)| match scale {
             Some(scale) => ((whole as f64 * scale).round() as usize).max(1),
             None if is_quick => quick,
             None => whole,
         });
-        for (size, told) in sizes.iter_mut().zip(told) {
-            *size = told.unwrap_or(*size);
+        for (size, reported) in sizes.iter_mut().zip(reported) {
+            *size = reported.unwrap_or(*size);
         }
-        let is_other = scale.is_some() || told.iter().any(Option::is_some);
+        let is_other = scale.is_some() || reported.iter().any(Option::is_some);
         let options = Options {
             is_quick: is_quick || is_other && kept_as.is_none(),
             members,
@@ -114,8 +114,8 @@ impl Options {
         if self.is_quick { quick } else { whole }
     }
 
-    /// A folder on the disk of the build for what a workload writes; on many machines the temporary
-    /// folder is in memory. The results say what a durable write takes there.
+    /// A folder on the disk of the build for what a workload writes; on many hosts the temporary
+    /// folder is in memory. The results include the latency of a durable write there.
     ///
     /// # Errors
     /// When it cannot be made, or is in memory too.
@@ -164,13 +164,13 @@ mod tests {
     }
 
     #[test]
-    fn a_run_is_whole_quick_or_of_the_sizes_that_it_is_told() {
+    fn a_run_is_full_quick_or_of_the_given_sizes() {
         let (whole, sizes) = parse(&[]).unwrap();
         assert_eq!((whole.pick(10, 1), sizes), (10, [400, 20]));
         let (quick, sizes) = parse(&["--quick"]).unwrap();
         assert_eq!((quick.pick(10, 1), sizes), (1, [40, 2]));
-        let (told, sizes) = parse(&["--kills", "7"]).unwrap();
-        assert_eq!((told.is_quick, sizes), (true, [400, 7]));
+        let (reported, sizes) = parse(&["--kills", "7"]).unwrap();
+        assert_eq!((reported.is_quick, sizes), (true, [400, 7]));
         let (_, sizes) = parse(&["--agents", "9", "--quick"]).unwrap();
         assert_eq!(sizes, [9, 2]);
         let (tenth, sizes) = parse(&["--scale", "0.1", "--kills", "7"]).unwrap();
@@ -182,7 +182,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_not_known_is_refused_with_what_is() {
+    fn an_unknown_option_is_refused_with_the_known_ones() {
         let error = parse(&["--kils"]).unwrap_err().to_string();
         assert!(error.contains("--kills"), "{error}");
         assert!(parse(&["--agents"]).is_err());

@@ -1,19 +1,19 @@
-//! Rules by which others place tasks on machines with gpus, as they have published them: what a
-//! scheduler of ours is held against. They see all machines and take no time but their own.
+//! Published policies for placing tasks on nodes with GPUs: the baselines for Kelson's scheduler.
+//! They see all nodes and have no overhead.
 //!
 //! The figures that were published for them stand beside each, so that the model of the cluster can
 //! be checked.
 
 use std::collections::BTreeMap;
 
-use crate::openb::{Dice, GpuMachine, GpuTask, OpenB};
+use crate::openb::{Dice, GpuNode, GpuTask, OpenB};
 
-/// A published rule. Of machines that are equally good, the first is taken.
+/// A published policy. Of equally good nodes, the first is taken.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Packer {
-    /// Any machine, and any gpu of it.
+    /// Any node, and any of its GPUs.
     Random,
-    /// The machine that has least left, cpus and gpus alike.
+    /// The node with the least free capacity, in CPUs and GPUs alike.
     BestFit,
     /// Fragmentation gradient descent (Weng et al., USENIX ATC 2023): where the gpus that typical
     /// tasks cannot use grow least.
@@ -27,7 +27,7 @@ impl Packer {
     /// All rules.
     pub const ALL: [Packer; 3] = [Self::Random, Self::BestFit, Self::Fgd];
 
-    /// For people.
+    /// The display name.
     #[must_use]
     pub fn name(self) -> &'static str {
         match self {
@@ -48,13 +48,13 @@ impl Packer {
         }
     }
 
-    /// The share of gpus, in percent, that tasks hold once these have come to these machines.
+    /// The percentage of GPUs that is allocated once these tasks are placed on these nodes.
     #[must_use]
     pub fn place(self, trace: &OpenB, seed: u64, tasks: &[GpuTask]) -> f64 {
         let mut machines = trace.machines(seed);
         let mut dice = Dice::of(seed);
         let typical = typical(&trace.tasks);
-        // How good each machine is for a task; a machine that has changed is looked at again.
+        // The score of each node for a task; a node that has changed is scored again.
         let mut known: BTreeMap<GpuTask, Vec<Option<Option<i64>>>> = BTreeMap::new();
         let mut held = 0;
         for task in tasks {
@@ -91,14 +91,14 @@ impl Packer {
         100.0 * held as f64 / trace.capacity() as f64
     }
 
-    /// How good a machine is for a task, in whole points of a hundred.
-    fn score(self, machine: &GpuMachine, task: GpuTask, typical: &Typical) -> i64 {
+    /// The score of a node for a task, from 0 to 100.
+    fn score(self, machine: &GpuNode, task: GpuTask, typical: &Typical) -> i64 {
         match self {
             Self::Random => 0,
             Self::BestFit => {
                 let gpus = machine.gpus.iter().sum::<u64>() - task.gpus;
                 let cpus = machine.cpus - task.cpus;
-                // Of the largest machine there is: 128 cpus and 8 gpus.
+                // Of the largest node: 128 CPUs and 8 GPUs.
                 let left = cpus as f64 / 128_000.0 + gpus as f64 / 8000.0;
                 (100.0 - 50.0 * left) as i64
             }
@@ -111,7 +111,7 @@ impl Packer {
     }
 
     /// The gpu for a share of one.
-    fn gpu(self, machine: &GpuMachine, task: GpuTask, typical: &Typical, dice: &mut Dice) -> usize {
+    fn gpu(self, machine: &GpuNode, task: GpuTask, typical: &Typical, dice: &mut Dice) -> usize {
         let choices = choices(machine, task);
         let free = |gpu: &usize| machine.gpus.get(*gpu).copied();
         let gpu = match self {
@@ -127,7 +127,7 @@ impl Packer {
 }
 
 /// The gpus from which a task may begin to take what it needs: for a share, each that has it.
-fn choices(machine: &GpuMachine, task: GpuTask) -> Vec<usize> {
+fn choices(machine: &GpuNode, task: GpuTask) -> Vec<usize> {
     if task.gpus == 0 || task.gpus >= 1000 {
         return vec![0];
     }
@@ -136,8 +136,8 @@ fn choices(machine: &GpuMachine, task: GpuTask) -> Vec<usize> {
     enough.map(|(gpu, _)| gpu).collect()
 }
 
-/// What is left of a machine once a task has taken its gpus, from this one on.
-fn with(machine: &GpuMachine, task: GpuTask, gpu: usize) -> GpuMachine {
+/// What is left of a node once a task has taken its GPUs, from this one on.
+fn with(machine: &GpuNode, task: GpuTask, gpu: usize) -> GpuNode {
     let mut left = machine.clone();
     left.cpus -= task.cpus;
     left.memory -= task.memory;
@@ -168,15 +168,14 @@ fn typical(tasks: &[GpuTask]) -> Typical {
     counts
 }
 
-/// By how much less of a machine's gpus is lost to typical tasks once a task is there, squeezed
-/// into a hundred points.
-fn descent(machine: &GpuMachine, task: GpuTask, gpu: usize, typical: &Typical) -> i64 {
+/// How much a task reduces the node's GPU fragmentation for typical tasks, scaled to 100 points.
+fn descent(machine: &GpuNode, task: GpuTask, gpu: usize, typical: &Typical) -> i64 {
     let less = lost(machine, typical) - lost(&with(machine, task, gpu), typical);
     (100.0 / (1.0 + (-less / 1000.0).exp())) as i64
 }
 
-/// What a typical task cannot use of a machine's gpus, on average.
-fn lost(machine: &GpuMachine, typical: &Typical) -> f64 {
+/// What a typical task cannot use of a node's GPUs, on average.
+fn lost(machine: &GpuNode, typical: &Typical) -> f64 {
     let lost = |task: GpuTask| {
         let gpus = machine.gpus.iter();
         let can_run = task.gpus > 0 && machine.fits(task);

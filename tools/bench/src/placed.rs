@@ -1,4 +1,4 @@
-//! When tasks ran that were asked for at once.
+//! When tasks that were requested together started to run.
 
 use std::time::Duration;
 
@@ -54,8 +54,8 @@ impl Placed {
         }
     }
 
-    /// What it comes to: the time for each task, with the goal in ms; how long each waited; how the
-    /// last tenth does beside the first; and what a task costs the kernel.
+    /// The results: the time per task, with the goal in ms; how long each waited; the last tenth
+    /// relative to the first; and the kernel's cost per task.
     #[must_use]
     pub fn measures(&self, name: &str, goal: f64) -> Vec<Measure> {
         let all = self.tasks.max(1);

@@ -21,7 +21,7 @@ pub struct Bar {
     pub p50: f64,
     /// The thin line's end.
     pub p99: f64,
-    /// What is aimed at of the median.
+    /// The goal for the median.
     pub goal: Option<f64>,
     /// Whether it is the reference, which has another colour.
     pub is_reference: bool,
@@ -48,7 +48,7 @@ pub struct Histogram {
     pub unit: String,
     /// The samples.
     pub values: Vec<f64>,
-    /// Lines with a word each, such as at a percentile or a goal.
+    /// Labelled lines, such as at a percentile or a goal.
     pub marks: Vec<(String, f64)>,
 }
 

@@ -1,9 +1,9 @@
-//! Puts: clients that have 256 bytes written again and again, by the kernel and by etcd.
+//! Puts: clients that repeatedly write 256 bytes, to the kernel and to etcd.
 //!
-//! `ours.rs` is a client of the kernel, `etcd.rs` raises etcd beside it and is a client of that.
-//! *Guarantees:* both have the same: as many members, each a process with a log on the same disk;
-//! TLS with the same certificates; as many connections, all to the member that leads. *Caveats:*
-//! both are up all the time, so each also bears what the other does in peace.
+//! `ours.rs` is a client of the kernel; `etcd.rs` starts etcd beside it and is a client of that.
+//! *Guarantees:* both have the same number of members, each a process with a log on the same disk;
+//! TLS with the same certificates; and the same number of connections, all to the leader.
+//! *Caveats:* both are up all the time, so each also bears the other's idle load.
 
 mod etcd;
 mod ours;
@@ -17,19 +17,19 @@ use tempfile::TempDir;
 use tokio::runtime::{Builder, Runtime};
 use tonic::transport::{Channel, Endpoint};
 
+use crate::admin_client::administrator;
 use crate::load::Load;
-use crate::way::administrator;
 use etcd::Etcd;
 use ours::Submitter;
 
 /// What is written by each put.
 const BYTES: usize = 256;
-/// Most connections; the clients share them.
+/// The maximum number of connections; the clients share them.
 const CONNECTIONS: usize = 100;
-/// How long it may take until somebody leads.
+/// The timeout for electing a leader.
 const PATIENCE: Duration = Duration::from_secs(60);
 
-/// Who is asked, and how.
+/// The system and the protocol under test.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Road {
     /// The kernel, by a call for each put.
@@ -41,7 +41,7 @@ pub enum Road {
 }
 
 impl Road {
-    /// For people.
+    /// The display name.
     #[must_use]
     pub fn name(self) -> &'static str {
         match self {
@@ -66,11 +66,11 @@ pub struct Rivals {
 }
 
 impl Rivals {
-    /// Raises both, with their data in this folder, and waits until both have a leader and are at
-    /// rest.
+    /// Starts both, with their data in this folder, and waits until both have a leader and are
+    /// idle.
     ///
     /// # Errors
-    /// When that does not come.
+    /// That times out.
     pub fn raise(folder: TempDir, count: usize) -> Result<Rivals> {
         let members = Members::raise_in(folder, count)?;
         let runtime = Builder::new_multi_thread()
@@ -99,13 +99,13 @@ impl Rivals {
         })
     }
 
-    /// What etcd says of its version; absent: there is none.
+    /// The version that etcd reports; `None` without etcd.
     #[must_use]
     pub fn etcd_version(&self) -> Option<&str> {
         self.etcd.as_ref().map(Etcd::version)
     }
 
-    /// All roads that there are.
+    /// All available targets.
     #[must_use]
     pub fn roads(&self) -> &'static [Road] {
         match &self.etcd {
@@ -121,10 +121,10 @@ impl Rivals {
         members.flatten().collect()
     }
 
-    /// Lets so many clients put for a while, each one thing after another.
+    /// Runs this many clients for a while, each with sequential puts.
     ///
     /// # Errors
-    /// Nobody leads, or a put was not answered with yes.
+    /// There is no leader, or a put was not acknowledged.
     pub fn put(&mut self, road: Road, clients: usize, span: Duration) -> Result<Load> {
         self.runs += 1;
         let (runtime, tls) = (&self.runtime, &self.tls);
@@ -155,7 +155,7 @@ impl Rivals {
 /// Connects to one member, as often as so many clients need it.
 async fn connect(tls: &ClientTls, address: &str, clients: usize) -> Result<Vec<Channel>> {
     let dialer = Dialer::secure(address.parse()?, tls.clone());
-    // Where it goes is for the dialer to say.
+    // The dialer chooses the address.
     let endpoint = Endpoint::from_static("http://members.kelson.internal");
     let mut channels = Vec::new();
     for _ in 0..clients.min(CONNECTIONS) {

@@ -1,4 +1,4 @@
-//! The results of a run: a file of JSON, a plot, and a few lines for whoever waits.
+//! The results of a run: a JSON file, a plot, and a summary for the terminal.
 
 use std::path::PathBuf;
 use std::process::Command;
@@ -34,7 +34,7 @@ pub struct Report {
     pub is_optimised: bool,
     /// Where.
     pub machine: Machine,
-    /// The most memory that was held, in bytes, by whom `what` says.
+    /// The peak memory in bytes, of the process that `what` names.
     pub peak_memory: Option<u64>,
     /// What the goals are about.
     pub measures: Vec<Measure>,
@@ -78,7 +78,7 @@ impl Report {
         }
     }
 
-    /// Adds what is to be kept in mind.
+    /// Adds a note.
     pub fn note(&mut self, note: impl Into<String>) {
         self.notes.push(note.into());
     }

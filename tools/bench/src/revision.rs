@@ -5,7 +5,7 @@ use kelson_model::id::Revision;
 use kelson_model::object::DesiredObject;
 use kelson_model::request::{Accept, Stage};
 
-/// Objects that are staged at once: an entry of the log holds them.
+/// The number of objects that are staged in one log entry.
 const STAGED: usize = 100;
 
 /// The parts and the acceptance of the revision with this number, from 1, which asks for these

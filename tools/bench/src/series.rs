@@ -2,8 +2,7 @@
 
 use std::time::Duration;
 
-/// Samples in milliseconds (or whatever unit the measure says), in the order in which they were
-/// taken.
+/// Samples in milliseconds, or the unit of the measure, in the order in which they were taken.
 #[derive(Debug, Clone, PartialEq, Default)]
 pub struct Series(Vec<f64>);
 

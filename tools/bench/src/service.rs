@@ -11,7 +11,7 @@ pub fn service(namespace: Namespace, name: &str, instances: u64) -> DesiredObjec
     service_with(namespace, name, instances, &json!({}))
 }
 
-/// The same, where a task that has ended by itself is replaced at once.
+/// The same, but a task that has exited is replaced immediately.
 #[must_use]
 pub fn lasting_service(namespace: Namespace, name: &str, instances: u64) -> DesiredObject {
     let restart = json!({"backoff": {"initial": "1ms", "factor": 1, "max": "1ms"}});
@@ -41,7 +41,7 @@ pub fn service_with(
     object("Service", namespace, name, spec)
 }
 
-/// An object of any kind, with all that its specification has to say.
+/// An object of any kind, with its complete specification.
 #[must_use]
 pub fn object(kind: &str, namespace: Namespace, name: &str, spec: Value) -> DesiredObject {
     DesiredObject {

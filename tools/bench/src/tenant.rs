@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 
 use crate::service::service_with;
 
-/// Somebody who wants tasks.
+/// A tenant that requests tasks.
 #[derive(Debug, Clone)]
 pub struct Tenant {
     /// Where its Services are.

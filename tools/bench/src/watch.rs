@@ -1,4 +1,4 @@
-//! The kernel's watch, over HTTP: rows as they change, each with the time at which it came in.
+//! The kernel's watch, over HTTP: rows as they change, each with its time of arrival.
 
 use std::io::{self, BufRead as _};
 use std::sync::mpsc::{Receiver, RecvTimeoutError, channel};
@@ -8,13 +8,13 @@ use anyhow::{Context, Result, bail};
 use kelson_testkit::http;
 use serde_json::Value;
 
-/// How long there may be nothing to tell.
+/// The idle timeout.
 const SILENCE: Duration = Duration::from_secs(3600);
 
 /// Rows that changed, all of one state.
 #[derive(Debug, Clone)]
 pub struct Batch {
-    /// When its line had come in.
+    /// When its line arrived.
     pub at: Instant,
     /// The log entry that it is the state after.
     pub index: u64,
@@ -37,19 +37,18 @@ impl Batch {
     }
 }
 
-/// A watch that is open. A thread of its own takes the time of what comes in; it ends with the
-/// connection.
+/// An open watch. Its own thread timestamps what arrives, and ends with the connection.
 #[derive(Debug)]
 pub struct Watch {
     batches: Receiver<Result<Batch>>,
 }
 
 impl Watch {
-    /// Opens a watch at `http://HOST:PORT` or `https://IP:PORT`; the query says what of, and from
-    /// where on.
+    /// Opens a watch at `http://HOST:PORT` or `https://IP:PORT`; the query selects the rows and the
+    /// start.
     ///
     /// # Errors
-    /// When nobody listens there, or what answers is no watch.
+    /// The connection is refused, or the response is not a watch.
     pub fn open(client: &http::Client, address: &str, query: &str) -> Result<Watch> {
         let lines = client.follow(&format!("{address}/v1/watch?{query}"), SILENCE)?;
         let (sender, batches) = channel();
@@ -81,7 +80,8 @@ impl Watch {
         self.batches.try_iter()
     }
 
-    /// Takes in batches until none has come for a while; says what the last index was, if any came.
+    /// Reads batches until none has arrived for a while. Returns the last index, if there was a
+    /// batch.
     ///
     /// # Errors
     /// When the connection has ended, or there is still no quiet at the deadline.

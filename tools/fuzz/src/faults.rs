@@ -1,4 +1,4 @@
-//! What holds of the faults of every load.
+//! The invariants of the errors of every load.
 
 use kelson_model::source::{Fault, Replacement};
 use kelson_reconciler_core::manifest::{LoadedCommit, MAX_DIAGNOSTICS};
@@ -6,15 +6,15 @@ use kelson_reconciler_core::render::{replacement_line, source_snippet};
 
 use crate::commit::Commit;
 
-/// No fault needs more words, whatever it quotes.
-const MAX_WORDS_BYTES: usize = 4096;
+/// The size limit of an error message, whatever it quotes.
+const MAX_MESSAGE_BYTES: usize = 4096;
 const MAX_SOURCE_CHARS: usize = 200;
 
-/// Holds that faults are bounded and have their places, and that no bad file gives an object.
+/// Asserts that errors are bounded and have positions, and that no invalid file gives an object.
 pub(crate) fn hold_load(commit: &Commit, loaded: &LoadedCommit) {
     assert!(loaded.faults.len() <= MAX_DIAGNOSTICS);
     for fault in &loaded.faults {
-        hold_fault(commit, fault);
+        assert_valid_error(commit, fault);
     }
     for object in loaded.objects.iter() {
         let origin = &object.desired.origin;
@@ -25,10 +25,10 @@ pub(crate) fn hold_load(commit: &Commit, loaded: &LoadedCommit) {
     }
 }
 
-/// Holds that a fault is bounded, can be shown, and names only places that are there.
-pub(crate) fn hold_fault(commit: &Commit, fault: &Fault) {
+/// Asserts that an error is bounded, can be rendered, and names only existing positions.
+pub(crate) fn assert_valid_error(commit: &Commit, fault: &Fault) {
     let words = fault.message.len() + fault.hint.len();
-    assert!((1..=MAX_WORDS_BYTES).contains(&words), "{fault:?}");
+    assert!((1..=MAX_MESSAGE_BYTES).contains(&words), "{fault:?}");
     assert!(fault.source_line.chars().count() <= MAX_SOURCE_CHARS);
     assert!(fault.related.len() <= Fault::MAX_RELATED);
     let (start, end) = (

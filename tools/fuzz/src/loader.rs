@@ -8,15 +8,15 @@ use kelson_reconciler_core::manifest::{
 };
 
 use crate::commit::{Commit, KINDS, answer, documents, yaml_of};
-use crate::faults::{hold_fault, hold_load};
+use crate::faults::{assert_valid_error, hold_load};
 
 const PATH: &str = "kelson/all.yaml";
 
 /// Takes the input for a file of manifests.
 ///
 /// # Panics
-/// Where a second load says something else, a fault has no bound or no place, objects are others
-/// once they are written out and read again, or what is fixed can be fixed further.
+/// A second load differs, an error is unbounded or has no position, objects change when they are
+/// written and read again, or a fixed file can be fixed further.
 pub fn loader(input: &[u8]) {
     let commit = Commit::default().with(PATH, input);
     let loaded = commit.load(None);
@@ -67,6 +67,6 @@ fn hold_checked(commit: &Commit, loaded: LoadedCommit) {
     );
     hold_load(commit, &loaded);
     for warning in &warnings {
-        hold_fault(commit, warning);
+        assert_valid_error(commit, warning);
     }
 }

@@ -9,8 +9,8 @@ const MAX_SELECTED: usize = 3;
 /// Takes the input for a commit: a line `#> PATH` begins a file.
 ///
 /// # Panics
-/// Where a fault has no bound or no place in the file that it names, or a reader that has seen
-/// another commit or overlay before says something else than a new one.
+/// An error is unbounded or has no position in the file that it names, or a reader that has seen
+/// another commit or overlay gives another result than a new one.
 pub fn overlays(input: &[u8]) {
     let commit = commit_of(input);
     let mut reader = Reader::default();
@@ -23,9 +23,9 @@ pub fn overlays(input: &[u8]) {
             bytes.insert(0, b'\n');
         }
         reader.load(&before, Some(name));
-        let laid = reader.load(&commit, Some(name));
-        hold_load(&commit, &laid);
-        assert_eq!(answer(&laid), answer(&commit.load(Some(name))));
+        let rendered = reader.load(&commit, Some(name));
+        hold_load(&commit, &rendered);
+        assert_eq!(answer(&rendered), answer(&commit.load(Some(name))));
     }
 }
 

@@ -16,8 +16,7 @@ const MAX_COPIES: usize = 6;
 /// Takes the input for YAML with a `spec`, and a patch `json` or `merge` of its document.
 ///
 /// # Panics
-/// Where a patch comes to something else than RFC 6902 or RFC 7386 say, or one that fails gives an
-/// object.
+/// The result of a patch differs from RFC 6902 or RFC 7386, or a failed patch gives an object.
 pub fn patches(input: &[u8]) {
     let Some(Ok(case)) = str::from_utf8(input).ok().map(read_value) else {
         return;
@@ -31,42 +30,46 @@ pub fn patches(input: &[u8]) {
         "spec": case.get("spec"),
     });
     if let Some(operations) = case.get("json") {
-        let laid = lay(&base, json!({"target": {}, "json": operations}));
+        let rendered = render_patch(&base, json!({"target": {}, "json": operations}));
         if text.matches("\"copy\"").count() <= MAX_COPIES {
-            hold(&laid, json_patch(base, operations));
+            hold(&rendered, json_patch(base, operations));
         }
     } else if let Some(part) = case.get("merge").filter(|it| it.is_object()) {
-        let laid = lay(&base, json!({"target": {}, "merge": part}));
+        let rendered = render_patch(&base, json!({"target": {}, "merge": part}));
         if is_standard(part) {
-            hold(&laid, Some(merge_patch(base, part)));
+            hold(&rendered, Some(merge_patch(base, part)));
         }
     }
 }
 
-fn lay(base: &Value, patch: Value) -> LoadedCommit {
+fn render_patch(base: &Value, patch: Value) -> LoadedCommit {
     let overlay = json!({
         "apiVersion": "kelson/v1", "kind": "Overlay", "metadata": {"name": "over"},
         "spec": {"bases": ["base.yaml"], "patches": [patch]},
     });
     let commit = Commit::default().with("base.yaml", yaml_of(base));
     let commit = commit.with("over.yaml", yaml_of(&overlay));
-    let laid = commit.load(Some("over"));
-    hold_load(&commit, &laid);
-    laid
+    let rendered = commit.load(Some("over"));
+    hold_load(&commit, &rendered);
+    rendered
 }
 
-/// Holds that a patch comes to what the expected document would, were it written out.
-fn hold(laid: &LoadedCommit, expected: Option<Value>) {
+/// Asserts that a patch gives the same result as the expected document would.
+fn hold(rendered: &LoadedCommit, expected: Option<Value>) {
     let Some(expected) = expected else {
-        assert_eq!(documents(laid), [Value::Null; 0], "the patch has to fail");
-        assert!(!laid.faults.is_empty(), "the patch fails in silence");
+        assert_eq!(
+            documents(rendered),
+            [Value::Null; 0],
+            "the patch has to fail"
+        );
+        assert!(!rendered.faults.is_empty(), "the patch fails in silence");
         return;
     };
     let text = yaml_of(&expected);
     if text.len() <= 16 * MAX_BYTES && depth(&expected) <= MAX_DEPTH {
         let written = Commit::default().with("base.yaml", text).load(None);
-        let faults = (&laid.faults, &written.faults);
-        assert_eq!(documents(laid), documents(&written), "{faults:?}");
+        let faults = (&rendered.faults, &written.faults);
+        assert_eq!(documents(rendered), documents(&written), "{faults:?}");
     }
 }
 

@@ -6,8 +6,8 @@ use kelson_reconciler_core::manifest::{PublicKey, SignedCommit, check_verify};
 /// Takes the input for a commit, and for a signer.
 ///
 /// # Panics
-/// Where a commit has anything that is neither signed nor its signature, a changed one comes to the
-/// same parts, or a signer comes to more than one key on one line.
+/// A commit has content that is neither signed nor its signature, a changed one splits into the
+/// same parts, or a signer yields more than one key on one line.
 pub fn signatures(input: &[u8]) {
     if let Some(signed) = SignedCommit::parse(input) {
         hold_whole(input, &signed);
@@ -38,7 +38,7 @@ fn hold_whole(commit: &[u8], signed: &SignedCommit) {
     assert_eq!(whole.as_deref(), Some(commit));
 }
 
-/// Whatever holds of the parts of this commit says nothing of one with a byte more, less or other.
+/// A commit with a byte added, removed or changed must not have the same parts.
 fn hold_changed(commit: &[u8], signed: &SignedCommit) {
     let sum: usize = commit.iter().map(|byte| usize::from(*byte)).sum();
     for at in [sum % commit.len(), commit.len() - 1] {

@@ -20,8 +20,8 @@ pub(crate) fn merge_patch(document: Value, patch: &Value) -> Value {
     Value::Object(fields)
 }
 
-/// RFC 6902; `None`: the patch fails. As an Overlay's schema says, it has an operation at least,
-/// none with an unknown field, and no pointer to the whole document.
+/// RFC 6902; `None` if the patch fails. An Overlay's schema requires at least one operation, none
+/// with an unknown field, and no pointer to the whole document.
 pub(crate) fn json_patch(mut document: Value, patch: &Value) -> Option<Value> {
     for operation in patch.as_array().filter(|it| !it.is_empty())? {
         let mut fields = operation.as_object()?.iter();

@@ -1,4 +1,4 @@
-//! The verbs of the command line, asked as a script asks them.
+//! Runs CLI commands as a script does.
 
 use std::fmt;
 use std::path::{Path, PathBuf};
@@ -20,14 +20,14 @@ pub struct Cli {
     folder: PathBuf,
 }
 
-/// How a verb ended.
+/// The result of a command.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Outcome {
     /// The exit code; `None` when a signal ended it.
     pub code: Option<i32>,
-    /// What it printed.
+    /// Its standard output.
     pub stdout: String,
-    /// What it said.
+    /// Its standard error.
     pub stderr: String,
 }
 
@@ -50,7 +50,7 @@ impl Outcome {
     /// What it printed, as JSON.
     ///
     /// # Errors
-    /// When that is none; with how the verb ended.
+    /// It is not JSON; the error has the command's result.
     pub fn json(&self) -> Result<Value> {
         serde_json::from_str(&self.stdout).with_context(|| format!("no JSON on stdout: {self}"))
     }
@@ -73,7 +73,7 @@ impl Cli {
         }
     }
 
-    /// The same, for whom this file lets in.
+    /// The same, with the credentials in this file.
     #[must_use]
     pub fn with_credentials(mut self, file: impl Into<PathBuf>) -> Cli {
         self.credentials = Some(file.into());
@@ -86,7 +86,7 @@ impl Cli {
         &self.folder
     }
 
-    /// Runs a verb to its end, whatever that is.
+    /// Runs a command to completion, whatever its exit code.
     ///
     /// # Errors
     /// When the program cannot be started.
@@ -118,7 +118,7 @@ impl Cli {
         command
     }
 
-    /// Runs a verb that must exit with 0, and returns what it printed.
+    /// Runs a command that must exit with 0, and returns what it printed.
     ///
     /// # Errors
     /// When it exits otherwise.
@@ -130,8 +130,8 @@ impl Cli {
         Ok(outcome.stdout)
     }
 
-    /// Runs a verb with `-o json` and returns what it printed; the verb may also exit with 1, which
-    /// says no and still prints its answer.
+    /// Runs a command with `-o json` and returns what it printed. It may also exit with 1, which is
+    /// a negative result that still has output.
     ///
     /// # Errors
     /// When it exits otherwise, or prints no JSON.
@@ -155,7 +155,7 @@ impl Cli {
         self.json(&["status", "-A"])
     }
 
-    /// Waits until a revision is applied or held as destructive, and confirms that hold. Returns
+    /// Waits until a revision is applied or blocked as destructive, and confirms that hold. Returns
     /// whether there was one.
     ///
     /// # Errors
@@ -225,7 +225,8 @@ fn items(list: &Value) -> Result<Vec<Value>> {
         .clone())
 }
 
-/// Takes out of a command's environment what could change how Kelson or git behave on this machine.
+/// Removes the variables from a command's environment that could change how Kelson or git behave on
+/// this host.
 pub(crate) fn isolate(command: &mut Command) {
     for variable in [
         "KELSON_ADDR",

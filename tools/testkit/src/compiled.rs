@@ -1,5 +1,5 @@
-//! What schedulers are compiled to, which the kernels of all tests have in common: it takes seconds
-//! of both processors, and comes to the same for each of them.
+//! The cache of compiled schedulers that the kernels of all tests share: compiling takes seconds of
+//! both processors, and gives the same result for each.
 
 use std::fs::{self, DirBuilder};
 use std::io::ErrorKind;
@@ -10,8 +10,8 @@ use anyhow::{Context as _, Result};
 
 use crate::programs;
 
-/// Has the kernel of a data directory find what others have compiled, and keep there what it
-/// compiles itself. One that has compiled something already goes on with that.
+/// Makes the kernel of a data directory use the shared cache. One that has already compiled
+/// something keeps its own.
 ///
 /// # Errors
 /// The folder cannot be written.
@@ -36,7 +36,7 @@ fn share_in(data_dir: &Path, shared: &Path) -> Result<()> {
     folders.create(data_dir)?;
     folders.create(shared)?;
     let own = data_dir.join("components");
-    // What `kernel init` has left is empty and gives way; anything else stays.
+    // The empty folder that `kernel init` has left is replaced; anything else stays.
     drop(fs::remove_dir(&own));
     match symlink(shared, &own) {
         Err(error) if error.kind() != ErrorKind::AlreadyExists => {

@@ -7,8 +7,8 @@ use anyhow::{Context, Result, bail};
 /// How long between two looks: at least, and at most.
 const PAUSES: (Duration, Duration) = (Duration::from_millis(20), Duration::from_millis(500));
 
-/// A look may start a program, and takes the processor from what is waited for. So costly looks
-/// become rare as the wait goes on, and make it at most a fifth longer.
+/// A poll may start a program, and takes the processor from what is waited for. So costly polls
+/// become rare as the wait continues, and make it at most a fifth longer.
 fn pause(waited: Duration, look: Duration) -> Duration {
     (waited / 5).min(look * 4).clamp(PAUSES.0, PAUSES.1)
 }

@@ -21,11 +21,11 @@ use crate::{compiled, programs, status};
 
 /// How long `kelson dev` may take until it is ready: the first start compiles the scheduler.
 const READY: Duration = Duration::from_secs(90);
-/// How long a commit may take until everything is well, on a small and busy machine.
+/// The timeout for a commit to become healthy, on a small and busy host.
 const SETTLE: Duration = Duration::from_secs(90);
 /// How long killing everything may take.
 const KILL: Duration = Duration::from_secs(20);
-/// How much of what was said stands in an error.
+/// How much output an error includes.
 const TAIL_LINES: usize = 60;
 
 /// How to start a [`Dev`].
@@ -55,7 +55,7 @@ impl DevBuilder {
         self
     }
 
-    /// The repository to follow; required.
+    /// The repository to track; required.
     #[must_use]
     pub fn repo(mut self, path: impl Into<PathBuf>) -> Self {
         self.repo = Some(path.into());
@@ -94,8 +94,7 @@ impl DevBuilder {
     /// Starts it and waits until it is ready.
     ///
     /// # Errors
-    /// When it cannot be started, ends instead, or is not ready in time; with the end of what it
-    /// said.
+    /// It cannot be started, exits, or is not ready in time; the error has the end of its output.
     pub fn start(self) -> Result<Dev> {
         let program = match self.program {
             Some(program) => program,
@@ -153,7 +152,7 @@ pub struct Dev {
     child: Option<Child>,
     starts: u32,
     ports: Option<PortRange>,
-    /// Ends everything when this process is killed before it can.
+    /// Kills everything if this process is killed before it can clean up.
     guardian: Option<Guardian>,
     folder: TempDir,
 }
@@ -167,7 +166,7 @@ impl Deref for Dev {
 }
 
 impl Dev {
-    /// Begins to say how one is started.
+    /// Returns a builder.
     #[must_use]
     pub fn builder() -> DevBuilder {
         DevBuilder::default()
@@ -208,7 +207,7 @@ impl Dev {
             .env("PATH", programs::path()?)
             .env("HOME", self.folder.path())
             .env("XDG_STATE_HOME", self.folder.path().join("state"))
-            // By this name every process that comes of it can be found and ended.
+            // This name identifies all its descendants, for cleanup.
             .env("KELSON_TESTKIT", &self.data)
             .envs(self.env.iter().map(|(name, value)| (name, value)))
             .current_dir(&self.repo)
@@ -310,10 +309,10 @@ impl Dev {
             .find(|process| process.is_kelson("agent"))
     }
 
-    /// Looks at `kelson status` until it is as wanted, and returns it.
+    /// Polls `kelson status` until it satisfies a condition, and returns it.
     ///
     /// # Errors
-    /// When the deadline has passed; with the last status and the end of what `dev` said.
+    /// The deadline has passed; the error has the last status and the end of the output of `dev`.
     pub fn wait_until(
         &self,
         what: &str,
@@ -340,10 +339,11 @@ impl Dev {
         self.wait_until(&what, SETTLE, |now| status::is_settled(now, revision))
     }
 
-    /// Looks at anything until it is found.
+    /// Polls until a value is found.
     ///
     /// # Errors
-    /// The first error of `look`, or that the deadline has passed; with the end of what `dev` said.
+    /// The first error of `look`, or that the deadline has passed, with the end of the output of
+    /// `dev`.
     pub fn wait_for<T>(
         &self,
         what: &str,
@@ -365,7 +365,7 @@ impl Dev {
         self.wait_ended(deadline)
     }
 
-    /// Waits until `kelson dev` has ended by itself.
+    /// Waits until `kelson dev` has exited.
     ///
     /// # Errors
     /// When it has not ended by the deadline, or was not running.
@@ -385,7 +385,7 @@ impl Dev {
     /// How `kelson dev` has ended, if it has.
     ///
     /// # Errors
-    /// When the system does not say.
+    /// The status cannot be read.
     pub fn has_ended(&mut self) -> Result<Option<ExitStatus>> {
         let Some(child) = &mut self.child else {
             return Ok(None);
@@ -397,17 +397,17 @@ impl Dev {
         Ok(ended)
     }
 
-    /// What it has said so far, of this start.
+    /// Its output since this start.
     #[must_use]
-    pub fn said(&self) -> String {
+    pub fn log_output(&self) -> String {
         std::fs::read_to_string(self.log("stderr")).unwrap_or_default()
     }
 
-    /// The end of what it has said, for a message.
+    /// The end of its output, for a message.
     #[must_use]
     pub fn tail(&self) -> String {
-        let said = self.said();
-        let lines: Vec<&str> = said.lines().collect();
+        let output = self.log_output();
+        let lines: Vec<&str> = output.lines().collect();
         let tail = lines
             .get(lines.len().saturating_sub(TAIL_LINES)..)
             .unwrap_or_default();

@@ -9,8 +9,8 @@ use std::process::{Child, Command, Stdio};
 use anyhow::{Context, Result};
 
 /// Waits for the end of its input, which comes when the owner dies, however that happens; then
-/// kills what has the data directory in its environment and removes the folder. It is told both by
-/// its input, so that nothing about it names them.
+/// kills what has the data directory in its environment and removes the folder. It reads both paths
+/// from its input, so that its own arguments and environment do not name them.
 const SCRIPT: &str = r#"
 read -r data || exit 0
 read -r folder || exit 0

@@ -1,4 +1,4 @@
-//! A blocking HTTP client, of two verbs.
+//! A blocking HTTP client for two methods.
 
 use std::io::{self, BufRead, BufReader, Read};
 use std::path::Path;
@@ -46,7 +46,7 @@ pub struct Client {
 }
 
 impl Client {
-    /// Whoever this file of credentials lets in, by a certificate.
+    /// A client that authenticates with the certificate in this credentials file.
     ///
     /// # Errors
     /// When the file cannot be used.
@@ -215,7 +215,7 @@ mod tests {
     }
 
     #[test]
-    fn nobody_listening_is_a_refused_connection() {
+    fn a_port_without_a_listener_is_a_refused_connection() {
         let free = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
         let address = free.local_addr().unwrap();
         drop(free);

@@ -1,15 +1,14 @@
 //! A harness for real processes: `kelson dev` on a repository of its own, asked only through its
 //! command line, as a user or a script would.
 //!
-//! Used by `tests/` and by the demo. It decides nothing about Kelson and imports nothing of it:
-//! what it knows is the documented face (verbs, JSON, exit codes), so it fails when that face
-//! changes. Every wait has a deadline and ends with what was last seen; whatever a [`Dev`] started
-//! is dead when it is dropped.
+//! Used by `tests/` and by the demo. It decides nothing about Kelson and imports nothing of it: it
+//! knows only the documented interface (commands, JSON, exit codes), so it fails when that changes.
+//! Every wait has a deadline and reports what it last saw; whatever a [`Dev`] started is dead when
+//! it is dropped.
 //!
-//! Read next: [`Dev`] (a running cluster of one machine), [`Members`] (one of several),
-//! [`TestRepo`] (a git repository to commit to), [`Cli`] (the verbs), [`Visitor`] (a client that
-//! never stops asking), [`chaos`] (random faults), [`registers`] (whether what clients saw can have
-//! happened).
+//! Read next: [`Dev`] (a running single-node cluster), [`Members`] (a multi-node one), [`TestRepo`]
+//! (a git repository to commit to), [`Cli`] (the commands), [`Visitor`] (a client that sends
+//! requests continuously), [`chaos`] (random faults), [`registers`] (a linearizability check).
 
 pub mod autoscaled;
 pub mod bounds;

@@ -3,7 +3,7 @@
 use std::fmt::Write;
 use std::path::{Path, PathBuf};
 
-/// A service of the example server, which answers with a text.
+/// A service of the example server, which answers with a string.
 #[derive(Debug, Clone)]
 pub struct Service {
     name: String,

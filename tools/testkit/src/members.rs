@@ -1,5 +1,5 @@
 //! A cluster of several members over TLS, each a process with a data directory of its own, on one
-//! machine.
+//! host.
 
 use std::fs::File;
 use std::os::unix::process::CommandExt as _;
@@ -23,7 +23,7 @@ use crate::{compiled, processes, programs};
 const READY: Duration = Duration::from_secs(90);
 /// How long killing everything may take.
 const KILL: Duration = Duration::from_secs(20);
-/// How much of what was said stands in an error.
+/// How much output an error includes.
 const TAIL_LINES: usize = 40;
 
 /// Members of one cluster, and agents that have joined it. They are numbered from 0 in the order in
@@ -35,8 +35,8 @@ pub struct Members {
     agents: Vec<Part>,
     /// What every member is started with, beside what is its own.
     args: Vec<String>,
-    /// The number of the member that founded the present cluster.
-    founder: usize,
+    /// The number of the member that bootstrapped the current cluster.
+    first_member: usize,
     /// The host of the member and of the agent with each number. Others run on loopback.
     hosts: Vec<LanHost>,
     ports: PortRange,
@@ -48,7 +48,7 @@ pub struct Members {
 /// One process, its data directory and what it was started with.
 #[derive(Debug)]
 struct Part {
-    verb: &'static str,
+    subcommand: &'static str,
     host: Option<LanHost>,
     data: PathBuf,
     /// `HOST:PORT` of a member.
@@ -67,13 +67,13 @@ impl Part {
             .with_extension(format!("{}.{stream}", self.starts))
     }
 
-    fn said(&self) -> String {
+    fn log_output(&self) -> String {
         std::fs::read_to_string(self.log("stderr")).unwrap_or_default()
     }
 
     fn tail(&self) -> String {
-        let said = self.said();
-        let lines: Vec<&str> = said.lines().collect();
+        let output = self.log_output();
+        let lines: Vec<&str> = output.lines().collect();
         let from = lines.len().saturating_sub(TAIL_LINES);
         let tail = lines.get(from..).unwrap_or_default().join("\n  ");
         format!("{} said at the end:\n  {tail}\n", self.data.display())
@@ -81,10 +81,10 @@ impl Part {
 }
 
 impl Members {
-    /// Founds a cluster of `count` members, and waits until all of them vote.
+    /// Bootstraps a cluster of `count` members, and waits until all of them vote.
     ///
     /// # Errors
-    /// When one does not start or does not come in time; with the end of what it said.
+    /// One does not start or join in time; the error has the end of its output.
     pub fn raise(count: usize) -> Result<Members> {
         Members::raise_in(new_folder()?, count)
     }
@@ -94,10 +94,10 @@ impl Members {
     /// # Errors
     /// As [`Members::raise`].
     pub fn raise_in(folder: TempDir, count: usize) -> Result<Members> {
-        Members::found(folder, programs::kelson()?, &[], Vec::new(), count, &[])
+        Members::bootstrap(folder, programs::kelson()?, &[], Vec::new(), count, &[])
     }
 
-    /// Founds a cluster of `count` members that follow a repository.
+    /// Bootstraps a cluster of `count` members that track a repository.
     ///
     /// # Errors
     /// As [`Members::raise`].
@@ -111,7 +111,7 @@ impl Members {
     /// As [`Members::raise`].
     pub fn following_in(folder: TempDir, repo: &Path, count: usize) -> Result<Members> {
         let args = vec!["--repo".to_owned(), text(repo)?.to_owned()];
-        Members::found(folder, programs::kelson()?, &[], args, count, &[])
+        Members::bootstrap(folder, programs::kelson()?, &[], args, count, &[])
     }
 
     /// The same, of members that are this program and take others from this signer.
@@ -121,7 +121,7 @@ impl Members {
     pub fn pinning(program: &Path, signer: &str, repo: &Path, count: usize) -> Result<Members> {
         let args = vec!["--repo".to_owned(), text(repo)?.to_owned()];
         let init = ["--signer", signer];
-        Members::found(new_folder()?, program.to_owned(), &init, args, count, &[])
+        Members::bootstrap(new_folder()?, program.to_owned(), &init, args, count, &[])
     }
 
     /// Bootstraps a cluster of `count` members that run this binary and track a repository.
@@ -130,7 +130,7 @@ impl Members {
     /// As [`Members::raise`].
     pub fn of_binary(program: &Path, repo: &Path, count: usize) -> Result<Members> {
         let args = vec!["--repo".to_owned(), text(repo)?.to_owned()];
-        Members::found(new_folder()?, program.to_owned(), &[], args, count, &[])
+        Members::bootstrap(new_folder()?, program.to_owned(), &[], args, count, &[])
     }
 
     /// Bootstraps one member per host, with these further arguments.
@@ -145,7 +145,7 @@ impl Members {
     ) -> Result<Members> {
         let args = [&["--repo", text(repo)?], args].concat();
         let args = args.into_iter().map(str::to_owned).collect();
-        Members::found(
+        Members::bootstrap(
             new_folder()?,
             binary.to_owned(),
             &[],
@@ -155,7 +155,7 @@ impl Members {
         )
     }
 
-    fn found(
+    fn bootstrap(
         folder: TempDir,
         program: PathBuf,
         init: &[&str],
@@ -168,7 +168,7 @@ impl Members {
             members: Vec::new(),
             agents: Vec::new(),
             args,
-            founder: 0,
+            first_member: 0,
             hosts: hosts.to_vec(),
             ports: PortRange::take()?,
             guardian: Some(Guardian::watch(folder.path(), folder.path())?),
@@ -176,9 +176,9 @@ impl Members {
         };
         let first = members.new_member();
         let data = text(&first.data)?;
-        let found = ["kernel", "init", "--data-dir", data, "--name", "a"];
+        let command = ["kernel", "init", "--data-dir", data, "--name", "a"];
         let cli = Cli::new(&members.program, None, members.folder.path());
-        cli.ok(&[&found[..], &["--listen", &first.address], init].concat())?;
+        cli.ok(&[&command[..], &["--listen", &first.address], init].concat())?;
         members.members.push(first);
         members.run(0)?;
         for _ in 1..count {
@@ -195,7 +195,7 @@ impl Members {
         let host = self.hosts.get(number).copied();
         let ip = host.map_or([127, 0, 0, 1].into(), LanHost::address);
         Part {
-            verb: "kernel",
+            subcommand: "kernel",
             host,
             data: self.folder.path().join(member_name(number)),
             address: format!("{ip}:{port}"),
@@ -216,7 +216,7 @@ impl Members {
     /// Has a further member join, and gives its number once it listens.
     ///
     /// # Errors
-    /// When it does not start; with the end of what it said.
+    /// It does not start; the error has the end of its output.
     pub fn join(&mut self) -> Result<usize> {
         let number = self.members.len();
         let token = self.token(&["--role", "member"])?;
@@ -245,7 +245,7 @@ impl Members {
         let gives = ["--port-range", &ports.argument(), "--name", &name];
         let own = [&gives[..], args].concat();
         let mut part = Part {
-            verb: "agent",
+            subcommand: "agent",
             host: self.hosts.get(number).copied(),
             data: self.folder.path().join(&name),
             address: String::new(),
@@ -261,11 +261,11 @@ impl Members {
         Ok(number)
     }
 
-    /// Kills all members, and founds a new cluster with what a file of `kelson snapshot save`
-    /// holds; gives the number of its first member once that listens. Agents stay what they are.
+    /// Kills all members, and bootstraps a new cluster from a file of `kelson snapshot save`.
+    /// Returns the number of its first member once that listens. Agents are unchanged.
     ///
     /// # Errors
-    /// When the file is refused, or the member does not start; with the end of what it said.
+    /// The file is refused, or the member does not start; the error has the end of its output.
     pub fn restore(&mut self, file: &Path) -> Result<usize> {
         self.restore_with(file, &[])
     }
@@ -288,13 +288,13 @@ impl Members {
         let cli = Cli::new(&self.program, None, self.folder.path());
         cli.ok(&[&restore[..], &there, flags].concat())?;
         self.members.push(first);
-        self.founder = number;
+        self.first_member = number;
         self.run(number)?;
         Ok(number)
     }
 
-    /// Puts another program in the place of the one before: whatever is started from now on is
-    /// that. What runs goes on as it is, and so does a command line that somebody has.
+    /// Replaces the binary for all processes that are started from now on. Running processes and
+    /// existing CLI handles keep the old one.
     pub fn install(&mut self, program: &Path) {
         self.program = program.to_owned();
     }
@@ -320,8 +320,8 @@ impl Members {
         Ok(())
     }
 
-    /// Has an agent that does not run join the present cluster, with what its machine runs. It may
-    /// not be ready yet.
+    /// Joins a stopped agent to the current cluster, with the tasks of its node. It may not be
+    /// ready yet.
     ///
     /// # Errors
     /// When it cannot be started.
@@ -345,7 +345,7 @@ impl Members {
     /// Runs a member again that has ended or was killed, and waits until it listens.
     ///
     /// # Errors
-    /// When it still runs, or ends instead; with the end of what it said.
+    /// It still runs, or exits; the error has the end of its output.
     pub fn run(&mut self, member: usize) -> Result<()> {
         self.run_with(member, &[])?;
         self.wait_listening(member)
@@ -363,10 +363,10 @@ impl Members {
         start(part, &self.program, self.folder.path(), args)
     }
 
-    /// Waits until a member says where it listens.
+    /// Waits until a member prints its address.
     ///
     /// # Errors
-    /// When it ends instead; with the end of what it said.
+    /// It exits instead; the error has the end of its output.
     pub fn wait_listening(&mut self, member: usize) -> Result<()> {
         let part = self.members.get_mut(member).context("no such member")?;
         let stdout = part.log("stdout");
@@ -375,13 +375,13 @@ impl Members {
             if let Some(status) = child.try_wait()? {
                 bail!("it ended: {status}");
             }
-            let said = std::fs::read_to_string(&stdout).unwrap_or_default();
-            let line = said.split_once('\n').map(|(line, _)| line.to_owned());
-            Ok(line.map_or(Look::NotYet(said), Look::Found))
+            let output = std::fs::read_to_string(&stdout).unwrap_or_default();
+            let line = output.split_once('\n').map(|(line, _)| line.to_owned());
+            Ok(line.map_or(Look::NotYet(output), Look::Found))
         });
         let line = line.with_context(|| part.tail())?;
-        let said: Value = serde_json::from_str(&line)?;
-        let address = said.get("address").and_then(Value::as_str);
+        let output: Value = serde_json::from_str(&line)?;
+        let address = output.get("address").and_then(Value::as_str);
         let address = address.and_then(|address| address.strip_prefix("https://"));
         part.address = address.context("it says no address")?.to_owned();
         Ok(())
@@ -411,7 +411,7 @@ impl Members {
     /// Waits until a member has ended.
     ///
     /// # Errors
-    /// When it does not run, or goes on.
+    /// It is not running, or does not exit.
     pub fn wait_ended(&mut self, member: usize) -> Result<ExitStatus> {
         let part = self.members.get_mut(member).context("no such member")?;
         let child = part.child.as_mut().context("it does not run")?;
@@ -424,10 +424,13 @@ impl Members {
         Ok(status)
     }
 
-    /// What a member has said since it was started last.
+    /// The output of a member since its last start.
     #[must_use]
-    pub fn said(&self, member: usize) -> String {
-        self.members.get(member).map(Part::said).unwrap_or_default()
+    pub fn log_output(&self, member: usize) -> String {
+        self.members
+            .get(member)
+            .map(Part::log_output)
+            .unwrap_or_default()
     }
 
     /// The process id of a member that was not seen to end.
@@ -474,7 +477,7 @@ impl Members {
     /// The addresses of all members of the present cluster, with commas between.
     #[must_use]
     pub fn addresses(&self) -> String {
-        let members = self.members.iter().skip(self.founder);
+        let members = self.members.iter().skip(self.first_member);
         let all: Vec<&str> = members.map(|member| member.address.as_str()).collect();
         all.join(",")
     }
@@ -484,7 +487,7 @@ impl Members {
     pub fn credentials(&self) -> PathBuf {
         self.folder
             .path()
-            .join(member_name(self.founder))
+            .join(member_name(self.first_member))
             .join("admin.credentials")
     }
 
@@ -507,7 +510,8 @@ impl Members {
             .with_credentials(self.credentials())
     }
 
-    /// Has a member lead. On a busy machine somebody else may be elected, and hands over as well.
+    /// Makes a member the leader. On a busy host another may be elected, and then transfers
+    /// leadership too.
     ///
     /// # Errors
     /// When it never does.
@@ -527,8 +531,8 @@ impl Members {
             let row = rows.find(|row| row.get("address").and_then(Value::as_str) == Some(address));
             let id = row.and_then(|row| row.get("id")?.as_str());
             let id = id.context("no such member")?;
-            let said = cli.run(&["members", "transfer", id])?;
-            Ok(Look::NotYet(said.to_string()))
+            let output = cli.run(&["members", "transfer", id])?;
+            Ok(Look::NotYet(output.to_string()))
         })
     }
 
@@ -536,7 +540,7 @@ impl Members {
     /// of the one that leads.
     ///
     /// # Errors
-    /// When that does not come; with what was seen last, and the end of what each has said.
+    /// It times out; the error has the last observation, and the end of each member's output.
     pub fn settle(&self) -> Result<usize> {
         let running = self.members.iter().filter(|member| member.child.is_some());
         let running: Vec<&str> = running.map(|member| member.address.as_str()).collect();
@@ -575,7 +579,7 @@ impl Members {
 }
 
 fn start(part: &mut Part, program: &Path, folder: &Path, args: &[&str]) -> Result<()> {
-    if part.verb == "kernel" {
+    if part.subcommand == "kernel" {
         compiled::share(&part.data)?;
     }
     part.starts += 1;
@@ -588,7 +592,7 @@ fn start(part: &mut Part, program: &Path, folder: &Path, args: &[&str]) -> Resul
     }
     isolate(&mut command);
     command
-        .arg(part.verb)
+        .arg(part.subcommand)
         .args(args)
         .arg("--data-dir")
         .arg(&part.data)

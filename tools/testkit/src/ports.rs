@@ -1,20 +1,20 @@
-//! Ranges of ports for agents that run side by side on one machine.
+//! Port ranges for agents that run concurrently on one host.
 
 use std::fs::File;
 use std::path::PathBuf;
 
 use anyhow::{Context, Result, bail};
 
-/// Where the first range begins; the last one ends below 32768, where Linux begins to give out
-/// ports of its own accord.
+/// Where the first range begins; the last one ends below 32768, where Linux's ephemeral ports
+/// begin.
 const FIRST: u16 = 20_000;
 /// How many ports a range has.
 const LENGTH: u16 = 100;
 /// How many ranges there are.
 const RANGES: u16 = 120;
 
-/// A range that no other harness on this machine has, for as long as this value lives: a locked
-/// file says so, and the lock ends with the process.
+/// A range that no other harness on this host has while this value lives. A file lock reserves it,
+/// and ends with the process.
 #[derive(Debug)]
 pub struct PortRange {
     first: u16,
@@ -32,8 +32,7 @@ impl PortRange {
         let folder: PathBuf = std::env::temp_dir().join(format!("kelson-testkit-ports-{user}"));
         std::fs::create_dir_all(&folder)
             .with_context(|| format!("cannot make {}", folder.display()))?;
-        // Where to begin depends on the process, so that ranges are not all handed out again at
-        // once.
+        // The start depends on the process, so that a released range is not reused immediately.
         let begin = u16::try_from(std::process::id() % u32::from(RANGES)).unwrap_or_default();
         for number in 0..RANGES {
             let number = (begin + number) % RANGES;

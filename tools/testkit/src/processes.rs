@@ -23,16 +23,20 @@ pub struct Process {
 }
 
 impl Process {
-    /// Is it `kelson VERB`, whatever the options before the verb?
+    /// Whether it is `kelson COMMAND`, with any options before the command.
     #[must_use]
-    pub fn is_kelson(&self, verb: &str) -> bool {
+    pub fn is_kelson(&self, subcommand: &str) -> bool {
         let program = self
             .command
             .first()
             .map(Path::new)
             .and_then(Path::file_name);
         program.is_some_and(|name| name.to_string_lossy().starts_with("kelson"))
-            && self.command.iter().skip(1).any(|argument| argument == verb)
+            && self
+                .command
+                .iter()
+                .skip(1)
+                .any(|argument| argument == subcommand)
     }
 }
 
@@ -57,7 +61,7 @@ pub fn is_alive(pid: u32) -> bool {
     let Ok(stat) = std::fs::read_to_string(format!("/proc/{pid}/stat")) else {
         return false;
     };
-    // The state follows the name, which stands in parentheses and may hold any character.
+    // The state follows the name, which is in parentheses and may contain any character.
     stat.rsplit(')')
         .next()
         .is_some_and(|rest| !matches!(rest.trim_start().chars().next(), Some('Z' | 'X') | None))
@@ -84,7 +88,7 @@ fn process(pid: u32, folder: &Path) -> Option<Process> {
     belongs.then_some(Process { pid, command })
 }
 
-/// Does the word name the folder, or something in it, and not only a longer name?
+/// Whether an argument names the folder or something in it, and not only a longer name.
 fn names(word: &str, folder: &str) -> bool {
     word.match_indices(folder).any(|(at, _)| {
         let after = word
@@ -104,7 +108,7 @@ pub fn variable(pid: u32, name: &str) -> Option<String> {
     })
 }
 
-/// Sends a signal; says whether there was a process to get it.
+/// Sends a signal, and returns whether the process existed.
 #[must_use]
 pub fn signal(pid: u32, signal: Signal) -> bool {
     i32::try_from(pid)
@@ -128,7 +132,7 @@ pub fn kill_all(folder: &Path, deadline: Duration) -> Result<()> {
         let pids = containers_of(&found).into_iter();
         for pid in pids.chain(found.iter().map(|it| it.pid)) {
             cgroups.extend(cgroups_of(pid));
-            // One that has ended by itself in the meantime is as good.
+            // It may have exited in the meantime.
             let _was_there = signal(pid, Signal::KILL);
         }
         if started.elapsed() > deadline {
@@ -157,7 +161,7 @@ fn containers_of(processes: &[Process]) -> Vec<u32> {
     .collect()
 }
 
-/// The folders of the cgroups of a process whose name says that Kelson made them.
+/// The cgroup folders of a process whose names show that Kelson created them.
 fn cgroups_of(pid: u32) -> Vec<PathBuf> {
     let of_process = std::fs::read_to_string(format!("/proc/{pid}/cgroup")).unwrap_or_default();
     let mounts = std::fs::read_to_string("/proc/self/mounts").unwrap_or_default();
@@ -208,7 +212,7 @@ mod tests {
                 .spawn()
                 .unwrap(),
         ];
-        let mut stranger = Command::new("sleep")
+        let mut other_process = Command::new("sleep")
             .arg("600")
             .env("SOMETHING", format!("{}x", folder.path().display()))
             .spawn()
@@ -224,11 +228,11 @@ mod tests {
         );
         kill_all(folder.path(), Duration::from_secs(20)).unwrap();
         assert!(
-            stranger.try_wait().unwrap().is_none(),
+            other_process.try_wait().unwrap().is_none(),
             "a process with a longer name was killed"
         );
-        stranger.kill().unwrap();
-        stranger.wait().unwrap();
+        other_process.kill().unwrap();
+        other_process.wait().unwrap();
         for child in &mut children {
             assert!(!child.wait().unwrap().success());
         }

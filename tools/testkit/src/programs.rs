@@ -7,8 +7,8 @@ use std::process::Command;
 
 use anyhow::{Context, Result, bail};
 
-/// The `kelson` binary: what cargo or nextest says, else the one beside this program's folder of
-/// dependencies.
+/// The `kelson` binary: the one that cargo or nextest names, else the one beside this program's
+/// folder of dependencies.
 ///
 /// # Errors
 /// When there is none; it is built by `cargo build`.
@@ -90,8 +90,8 @@ pub fn build_faulty_kelson() -> Result<()> {
         "--config",
         "profile.dev.package.kelson-scheduling.opt-level=0",
     ]);
-    // Not over one that may run; and one that is the same stays, since whoever runs it starts it
-    // again by its path.
+    // A binary that may be running is not overwritten, and an identical one stays, since its
+    // processes restart it by its path.
     let (fresh, faulty) = (
         folder.join("kelson-faults.new"),
         folder.join("kelson-faults"),
@@ -111,8 +111,8 @@ pub fn build_faulty_kelson() -> Result<()> {
     Ok(())
 }
 
-/// The cargo that runs this program, without what that has told it about its own package: the
-/// build script of ring watches these variables, and all that stands on it would be built again.
+/// The cargo that runs this program, without the variables that describe this package: the build
+/// script of ring watches them, and all its dependents would be rebuilt.
 pub fn cargo() -> Command {
     outside_cargo(std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into()))
 }
@@ -161,7 +161,7 @@ pub fn example_http() -> Result<PathBuf> {
 /// The folder of all built programs (`target/debug`).
 ///
 /// # Errors
-/// When this program does not stand in cargo's target directory.
+/// This program is not in cargo's target directory.
 pub fn folder() -> Result<PathBuf> {
     let here = std::env::current_exe().context("cannot find the path of this binary")?;
     let folder = here.parent().context("this program stands in no folder")?;

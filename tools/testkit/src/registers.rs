@@ -1,11 +1,10 @@
-//! What clients wrote and read, and whether it can have happened in one order: a check that each
-//! register is linearizable.
+//! Checks that the history of each register is linearizable.
 //!
-//! *Flow*: each client notes a call before it asks and what it was answered after; at the end every
-//! register is judged by itself, which is as strict as judging all together and much faster.
-//! *Guarantees*: a call whose outcome is not known may have happened at any time after it, or
-//! never. *Caveats*: the checker is exponential at worst; a few hundred calls for each register, of
-//! a handful of clients at a time, take milliseconds.
+//! *Flow*: each client records a call before it sends it, and the response afterwards. At the end
+//! every register is checked separately, which is as strict as checking all together and much
+//! faster. *Guarantees*: a call whose outcome is not known may have happened at any time after it,
+//! or never. *Caveats*: the checker is exponential at worst; a few hundred calls for each register,
+//! of a handful of clients at a time, take milliseconds.
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
@@ -15,12 +14,12 @@ use todc_utils::linearizability::WGLChecker;
 use todc_utils::linearizability::history::{Action, History};
 use todc_utils::specifications::Specification;
 
-/// One thing that was asked of a register.
+/// One operation on a register.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Call {
-    /// To hold this number.
+    /// Writes this number.
     Write(u64),
-    /// What it holds; known once it was answered.
+    /// Reads; the value is known once the call is answered.
     Read(Option<u64>),
 }
 
@@ -30,7 +29,7 @@ enum Moment {
     Answered,
 }
 
-/// What has happened, in the order in which it was noted.
+/// The history, in the order in which it was recorded.
 #[derive(Debug, Default)]
 pub struct Registers {
     inner: Mutex<Noted>,
@@ -42,7 +41,7 @@ struct Noted {
     by_name: BTreeMap<String, Vec<(usize, Moment, Call)>>,
 }
 
-/// A call that has been asked and not answered yet. Dropped, its outcome is unknown.
+/// A call in flight. If it is dropped, its outcome is unknown.
 #[derive(Debug)]
 #[must_use]
 pub struct Asked<'a> {
@@ -52,7 +51,7 @@ pub struct Asked<'a> {
     call: Call,
 }
 
-/// How much was judged.
+/// How much was checked.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Judged {
     /// Registers.
@@ -63,24 +62,24 @@ pub struct Judged {
     pub unknown: usize,
 }
 
-/// The register that cannot have behaved as it says.
+/// A register whose history is not linearizable.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("no order of these calls explains what was read of {name}:\n{calls}")]
 pub struct NotLinearizable {
     /// Its name.
     pub name: String,
-    /// The shortest beginning of its history that no order explains, a line each.
+    /// The shortest prefix of its history that no order explains, one event in each line.
     pub calls: String,
 }
 
 impl Registers {
-    /// Notes that a register is asked to hold a number; to be called before it is asked. Each
-    /// number is written once at most, and none is 0.
+    /// Records a write; call it before sending the request. Each number is written at most once,
+    /// and none is 0.
     pub fn write(&self, name: &str, number: u64) -> Asked<'_> {
         self.ask(name, Call::Write(number))
     }
 
-    /// Notes that a register is asked what it holds; to be called before it is asked.
+    /// Records a read; call it before sending the request.
     pub fn read(&self, name: &str) -> Asked<'_> {
         self.ask(name, Call::Read(None))
     }
@@ -99,7 +98,7 @@ impl Registers {
         }
     }
 
-    /// Judges every register; a register holds 0 at first.
+    /// Checks every register; a register holds 0 at first.
     ///
     /// # Errors
     /// The first register whose answers no order of its calls explains.
@@ -153,7 +152,7 @@ impl Asked<'_> {
     }
 }
 
-/// A register as it should be.
+/// The sequential model of a register.
 struct Register;
 
 impl Specification for Register {
@@ -174,7 +173,7 @@ impl Specification for Register {
 }
 
 fn is_linearizable(history: &[(usize, Moment, Call)]) -> bool {
-    // Each call is a process of its own, so that one without an answer keeps nobody from asking.
+    // Each call is a process of its own, so that one without a response blocks no other.
     let mut places: BTreeMap<usize, usize> = BTreeMap::new();
     let mut open: BTreeMap<usize, Call> = BTreeMap::new();
     let mut actions = Vec::with_capacity(history.len() + 8);
@@ -192,21 +191,21 @@ fn is_linearizable(history: &[(usize, Moment, Call)]) -> bool {
             }
         }
     }
-    // What was never answered is as if it were answered at the end of time.
+    // An unanswered call counts as answered at the end of time.
     for (place, call) in open {
         actions.push((place, Action::Response(call)));
     }
     actions.is_empty() || WGLChecker::<Register>::is_linearizable(History::from_actions(actions))
 }
 
-/// The shortest beginning that no order explains, as text.
+/// The shortest prefix that no order explains, as text.
 fn shortest(history: &[(usize, Moment, Call)]) -> String {
     let ends = 1..=history.len();
     let is_wrong = |end: &usize| !is_linearizable(history.get(..*end).unwrap_or_default());
     let end = ends.into_iter().find(is_wrong).unwrap_or(history.len());
     let mut text = String::new();
     for (number, moment, call) in history.iter().take(end) {
-        let said = match (moment, call) {
+        let reported = match (moment, call) {
             (Moment::Asked, Call::Write(value)) => format!("asks to write {value}"),
             (Moment::Asked, Call::Read(_)) => "asks to read".to_owned(),
             (Moment::Answered, Call::Write(value)) => format!("has written {value}"),
@@ -214,8 +213,8 @@ fn shortest(history: &[(usize, Moment, Call)]) -> String {
                 format!("has read {}", value.unwrap_or_default())
             }
         };
-        // Writing to a text does not fail.
-        let _ = writeln!(text, "  call {number:>5} {said}");
+        // Writing to a string does not fail.
+        let _ = writeln!(text, "  call {number:>5} {reported}");
     }
     text
 }
@@ -273,7 +272,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_never_answered_may_happen_late_or_never_and_what_was_refused_may_not() {
+    fn an_unanswered_write_may_apply_late_or_never_and_a_refused_one_may_not() {
         let registers = Registers::default();
         drop(registers.write("a", 1));
         registers.read("a").holds(0);
@@ -287,7 +286,7 @@ mod tests {
     }
 
     #[test]
-    fn hundreds_of_calls_of_many_clients_are_judged_at_once() {
+    fn hundreds_of_calls_of_many_clients_are_checked_quickly() {
         let registers = Registers::default();
         let mut held = 0;
         for round in 0..200_u64 {

@@ -6,8 +6,8 @@ use std::process::{Command, Stdio};
 use anyhow::{Context, Result, bail};
 use tempfile::TempDir;
 
-/// A repository with a working tree, on branch `main`. What is in a user's or a machine's git
-/// configuration has no say.
+/// A repository with a working tree, on branch `main`. It ignores the git configuration of the user
+/// and the system.
 #[derive(Debug)]
 pub struct TestRepo {
     path: PathBuf,
@@ -210,7 +210,7 @@ impl TestRepo {
     /// Runs git in the working tree and returns what it prints.
     ///
     /// # Errors
-    /// When git is missing or fails; with what it said.
+    /// Git is missing or fails; the error has its output.
     pub fn git(&self, args: &[&str]) -> Result<String> {
         let output = Command::new("git")
             .args([
@@ -270,7 +270,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn commits_edits_and_rewinds_are_what_git_says() {
+    fn commits_edits_and_rewinds_match_git() {
         let repo = TestRepo::init().unwrap();
         assert!(repo.head().is_err(), "an empty repository has no commit");
         let first = repo.commit_file("a/b.yaml", "x: 1\n", "first").unwrap();

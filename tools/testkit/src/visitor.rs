@@ -40,8 +40,8 @@ impl Visits {
 /// A thread that asks a service's tasks in turn, one request after another.
 ///
 /// It is the client that a service may expect: it knows the healthy tasks from a list that is a
-/// moment old, and where a task refuses the *connection* it tries another. Whatever goes wrong
-/// after that, a broken or a bad answer, or nobody to ask, is a failure.
+/// moment old, and if a task refuses the *connection* it tries another. Anything else is a failure:
+/// a broken or bad response, or no task to ask.
 #[derive(Debug)]
 pub struct Visitor {
     stop: Arc<AtomicBool>,
@@ -81,7 +81,7 @@ impl Visitor {
         }
     }
 
-    /// Ends, and says what was seen.
+    /// Stops, and returns the results.
     ///
     /// # Errors
     /// When the thread has failed.

@@ -88,7 +88,7 @@ fn a_dropped_dev_leaves_no_process_and_no_folder() {
 }
 
 #[test]
-fn verbs_are_sent_to_the_address_of_the_ready_line() {
+fn commands_are_sent_to_the_address_of_the_ready_line() {
     let fake = Fake::make();
     let dev = fake.dev().start().unwrap();
     let status = dev.status().unwrap();
@@ -102,7 +102,7 @@ fn verbs_are_sent_to_the_address_of_the_ready_line() {
 }
 
 #[test]
-fn a_dev_that_ends_instead_of_being_ready_is_an_error_with_what_it_said() {
+fn a_dev_that_exits_before_it_is_ready_is_an_error_with_its_output() {
     let error = format!(
         "{:#}",
         Fake::make().dev().args(["--fail"]).start().unwrap_err()
@@ -114,7 +114,7 @@ fn a_dev_that_ends_instead_of_being_ready_is_an_error_with_what_it_said() {
 }
 
 #[test]
-fn a_dev_that_is_not_ready_in_time_is_an_error_with_what_it_said() {
+fn a_dev_that_is_not_ready_in_time_is_an_error_with_its_output() {
     let fake = Fake::make();
     let error = fake
         .dev()

@@ -1,4 +1,4 @@
-//! `cargo xtask chaos`: random faults on a cluster of real processes, for as long as one likes.
+//! `cargo xtask chaos`: random faults on a cluster of real processes, for any duration.
 
 use std::path::Path;
 use std::time::Duration;
@@ -11,8 +11,8 @@ use crate::setup;
 /// From this length on, in seconds, everything has to happen that can.
 const STATED: u64 = 300;
 
-/// Builds what is needed and lets a storm loose: `--seed N`, `--seconds S`, `--members M`,
-/// `--agents A`, `--wan`.
+/// Builds what is needed and runs a storm: `--seed N`, `--seconds S`, `--members M`, `--agents A`,
+/// `--wan`.
 pub(crate) fn run(root: &Path, args: &[&str]) -> Result<()> {
     let [mut seed, mut seconds, mut members, mut agents] = [1, STATED, 3, 3];
     let is_wan = args.contains(&"--wan");
@@ -57,7 +57,7 @@ pub(crate) fn run(root: &Path, args: &[&str]) -> Result<()> {
     };
     let folder = std::env::temp_dir().join(format!("kelson-chaos-{}", std::process::id()));
     std::fs::create_dir_all(&folder)?;
-    let outcome = chaos::rage(plan, &folder.canonicalize()?, |line| println!("{line}"));
+    let outcome = chaos::run_storm(plan, &folder.canonicalize()?, |line| println!("{line}"));
     let report = outcome.with_context(|| {
         format!(
             "the processes' logs and data are in {}\nto reproduce: {again}",

@@ -3,8 +3,7 @@
 //!
 //! *Flow*: for each server, fetch its packages, unpack them, and fetch the libraries that they name
 //! until the program finds all of its own. *Guarantees*: a folder has the file `unpacked` only when
-//! the program starts; otherwise `NAME.reason` says why there is none. Nothing outside `target/`
-//! changes.
+//! the program starts; otherwise `NAME.reason` has the reason. Nothing outside `target/` changes.
 
 use std::collections::BTreeSet;
 use std::os::unix::fs::{PermissionsExt as _, symlink};
@@ -155,7 +154,7 @@ const SERVERS: &[Server] = &[
     },
 ];
 
-/// Unpacks what is not there yet. What cannot be had is said; in CI it is an error.
+/// Unpacks the missing servers. An unavailable one is reported; in CI it is an error.
 pub(crate) fn ensure_all(root: &Path) -> Result<()> {
     ensure_those(root, |_| true)?;
     crate::ui::install(root).map(drop)
@@ -173,7 +172,7 @@ fn ensure_those(root: &Path, is_wanted: fn(&str) -> bool) -> Result<()> {
     std::fs::create_dir_all(&folder)
         .with_context(|| format!("cannot create {}", folder.display()))?;
     let mut missing = Vec::new();
-    // The mark tells what a folder holds: with other versions it is made again.
+    // The marker records what a folder holds: with other versions it is re-created.
     let mut ensure = |name: &'static str, held: &[String], fill: &dyn Fn(&Path) -> Result<()>| {
         let (own, reason_file) = (folder.join(name), folder.join(format!("{name}.reason")));
         let (mark, held) = (own.join("unpacked"), held.join("\n"));

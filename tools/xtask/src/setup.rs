@@ -1,4 +1,4 @@
-//! What a fresh machine lacks.
+//! Installs what a fresh host lacks.
 
 use std::path::Path;
 use std::process::Command;
@@ -24,8 +24,8 @@ pub(crate) fn ensure_tools(root: &Path) -> Result<()> {
     ensure_target(root, GUEST_TARGET)
 }
 
-/// Builds what is started as a process: `kelson` and the example server. Says how long it takes
-/// where nothing has been built yet.
+/// Builds the binaries that are started as processes: `kelson` and the example server. Prints how
+/// long that takes if nothing has been built yet.
 pub(crate) fn build_programs(root: &Path) -> Result<()> {
     if !shell::target_dir(root).join("debug/kelson").is_file() {
         eprintln!(

@@ -39,7 +39,8 @@ pub(crate) fn run(folder: &Path, command: &mut Command) -> Result<()> {
     Ok(())
 }
 
-/// Runs a command quietly and returns what it printed; an error has the end of what it said.
+/// Runs a command quietly and returns its standard output; an error has the end of its standard
+/// error.
 pub(crate) fn output(folder: &Path, command: &mut Command) -> Result<String> {
     let shown = describe(command);
     let output = command
@@ -48,8 +49,8 @@ pub(crate) fn output(folder: &Path, command: &mut Command) -> Result<String> {
         .output()
         .with_context(|| format!("cannot start {shown}"))?;
     if !output.status.success() {
-        let said = String::from_utf8_lossy(&output.stderr);
-        let last: Vec<&str> = said.trim_end().lines().rev().take(5).collect();
+        let printed = String::from_utf8_lossy(&output.stderr);
+        let last: Vec<&str> = printed.trim_end().lines().rev().take(5).collect();
         bail!(
             "{shown}: {}: {}",
             output.status,

@@ -73,8 +73,8 @@ pub(crate) fn run(root: &Path, args: &[&str]) -> Result<()> {
         true => quick_runners(root, &selection)?,
         false => vec![runner(root, &selection)?],
     };
-    // Compiles the built-in schedulers, which the first tests would otherwise all do at once. If it
-    // fails, it fails again among the others.
+    // Compiles the built-in schedulers, which the first tests would otherwise all do concurrently.
+    // If it fails, it fails again among the others.
     let first = ["test", "--quiet", "--workspace", "--test", "clusters"];
     let _is_compiled = shell::run(root, shell::cargo().args(first).arg("the_bundle_has_the"));
 

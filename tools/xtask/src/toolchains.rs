@@ -1,5 +1,5 @@
 //! The tools of Python, Go, C and JavaScript for the tests of their SDKs: from PyPI and npm, under
-//! `target/test-packages`, in the versions that the SDKs tell their users.
+//! `target/test-packages`, in the versions that the SDKs document.
 
 use std::path::Path;
 use std::process::Command;

@@ -191,7 +191,7 @@ fn a_rootless_task_without_a_task_address_is_reached_only_at_its_host_ports() {
 }
 
 #[test]
-fn a_saturated_rootless_port_is_reported_and_leaves_room_for_the_others() {
+fn a_saturated_rootless_port_is_reported_and_leaves_capacity_for_the_others() {
     if !containers::enter() {
         return;
     }
@@ -251,7 +251,7 @@ fn drop_root() {
     set_dumpable_behavior(DumpableBehavior::Dumpable).unwrap();
 }
 
-/// Tells each client its address: over TCP, only once it has finished sending.
+/// Sends each client its address: over TCP, only once it has finished sending.
 fn serve_addresses(task: &Netns) {
     let tcp = task
         .enter(|| TcpListener::bind("0.0.0.0:80"))
@@ -293,7 +293,7 @@ fn check_host_ports(switch_user: fn(), drops_syns: bool) {
         false => assert_eq!(seen_address(outsider), None),
     };
     let remote = other_host();
-    // Another program's marks admit nobody. Tailscale uses this byte.
+    // Another program's marks admit no packet. Tailscale uses this byte.
     sh("nft 'add table ip vpn
         add chain ip vpn marks { type filter hook forward priority -5; }
         add rule ip vpn marks meta mark set 0xff0000 ct mark set ct mark | 0xff0000'");

@@ -11,7 +11,7 @@ use tar::EntryType;
 
 use crate::fixtures::{Content, Node, archive, header, tag, text};
 
-/// Compares `read_file` and a real overlay mount with what the layers say.
+/// Compares `read_file` and a real overlay mount with the content of the layers.
 #[test]
 fn whiteouts_hide_only_lower_layers() {
     let lower = archive(&[

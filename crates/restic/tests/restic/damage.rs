@@ -67,7 +67,7 @@ async fn a_backup_reads_neither_the_snapshot_nor_the_trees_of_another() {
 
 #[tokio::test]
 #[ignore = "slow: cargo xtask test --suite data"]
-async fn slow_data_backups_go_on_after_a_lost_pack_or_a_damaged_index() {
+async fn slow_data_backups_continue_after_a_lost_pack_or_a_damaged_index() {
     let (mut site, content) = (Site::new(), noise(8));
     site.back_up(&content).await.unwrap();
     let own = files(&site.path("store/shop_data/data"));

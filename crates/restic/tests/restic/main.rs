@@ -171,7 +171,7 @@ fn assert_fails<T>(result: Result<T, Error>, kind: ErrorKind) {
 }
 
 #[tokio::test]
-async fn a_wrong_key_a_missing_mount_and_damage_are_told_apart_and_add_no_backup() {
+async fn a_wrong_key_a_missing_mount_and_damage_are_distinguished_and_add_no_backup() {
     let (mut site, content) = (Site::new(), noise(64));
     assert_eq!(
         site.execute(Operation::List).await,

@@ -1,4 +1,4 @@
-//! What is certified, and what lies in files.
+//! Issuing certificates, and storing them in files.
 
 use std::os::unix::fs::PermissionsExt as _;
 
@@ -12,7 +12,7 @@ use kelson_trust::{
 use crate::stage::{CLUSTER, authority, identity, issue, issue_at, now};
 
 #[test]
-fn who_asks_decides_nothing_about_the_certificate_but_its_key() {
+fn a_requester_chooses_only_the_key_of_its_certificate() {
     let authority = authority();
     let key = PrivateKey::generate().unwrap();
     let request = key.csr().unwrap();
@@ -20,7 +20,7 @@ fn who_asks_decides_nothing_about_the_certificate_but_its_key() {
     let chain = authority.sign_csr(&request, &agent, &[], now(), NODE_CERT_LIFETIME);
     let keyed = KeyedCertificate::new(&chain.unwrap(), key).unwrap();
     assert_eq!(keyed.info().identity, agent);
-    // The signature stands in the last line but one.
+    // The signature is in the last line but one.
     let mut lines: Vec<String> = request.lines().map(str::to_owned).collect();
     let last = lines.len() - 2;
     lines[last] = lines[last].chars().rev().collect();
@@ -86,7 +86,7 @@ fn a_certificate_is_due_after_two_thirds_of_its_life() {
 }
 
 #[test]
-fn a_certificate_holds_on_machines_whose_clocks_are_hours_behind() {
+fn a_certificate_is_valid_on_nodes_whose_clocks_are_hours_behind() {
     let authority = authority();
     let own = issue(&authority, Role::Agent, "agt_7");
     let behind = |hours: u64| WallTime(now().0 - hours * 3600 * 1000);
@@ -95,7 +95,7 @@ fn a_certificate_holds_on_machines_whose_clocks_are_hours_behind() {
 }
 
 #[test]
-fn a_machine_finds_in_its_folder_what_it_has_left_there() {
+fn a_node_loads_the_credentials_that_it_stored() {
     let data = tempfile::tempdir().unwrap();
     let folder = TrustDirectory::new(data.path());
     assert!(folder.load().unwrap().is_none());
@@ -126,7 +126,7 @@ fn a_machine_finds_in_its_folder_what_it_has_left_there() {
 }
 
 #[test]
-fn a_machine_remembers_the_cas_that_others_have_replaced() {
+fn a_node_remembers_replaced_cas() {
     let data = tempfile::tempdir().unwrap();
     let folder = TrustDirectory::new(data.path());
     let (old, new) = (authority(), authority());
@@ -135,8 +135,8 @@ fn a_machine_remembers_the_cas_that_others_have_replaced() {
     for bundle in [old.bundle().unwrap(), both, new.bundle().unwrap()] {
         folder.save(&own, &bundle).unwrap();
     }
-    let stranger = authority();
-    for (ca, is_known) in [(&old, true), (&new, true), (&stranger, false)] {
+    let other_ca = authority();
+    for (ca, is_known) in [(&old, true), (&new, true), (&other_ca, false)] {
         let known = folder.has_trusted(&ca.fingerprint()).unwrap();
         assert_eq!(known, is_known);
     }

@@ -1,4 +1,4 @@
-//! Who gets through to whom.
+//! TLS handshakes: which peers can connect to which.
 
 use std::time::Duration;
 
@@ -15,7 +15,7 @@ use tokio::net::{TcpListener, TcpStream};
 use crate::stage::{DEADLINE, Stage, authority, client, issue, issue_at, long_ago, now};
 
 #[tokio::test]
-async fn a_machine_is_known_by_its_certificate() {
+async fn a_node_is_identified_by_its_certificate() {
     let authority = authority();
     let mut stage = Stage::of(&authority).await;
     let own = issue(&authority, Role::Agent, "agt_7");
@@ -27,7 +27,7 @@ async fn a_machine_is_known_by_its_certificate() {
 }
 
 #[tokio::test]
-async fn who_shows_no_certificate_gets_through_as_nobody() {
+async fn a_client_without_a_certificate_connects_as_anonymous() {
     let authority = authority();
     let mut stage = Stage::of(&authority).await;
     let _open = stage.reach(client(&authority, None)).await.unwrap();
@@ -38,18 +38,18 @@ async fn who_shows_no_certificate_gets_through_as_nobody() {
 async fn a_certificate_of_another_ca_is_refused_on_both_sides() {
     let (authority, other) = (crate::stage::authority(), crate::stage::authority());
     let mut stage = Stage::of(&authority).await;
-    // A client that was certified by another CA and believes this one.
+    // A client that was certified by another CA and trusts this one.
     let foreign = issue(&other, Role::Admin, "admin");
     let why = stage
         .reach(client(&authority, Some(&foreign)))
         .await
         .unwrap_err();
     assert!(why.contains("from another cluster"), "{why}");
-    // A client that believes another CA.
+    // A client that trusts another CA.
     let own = issue(&authority, Role::Admin, "admin");
     let why = stage.reach(client(&other, Some(&own))).await.unwrap_err();
     assert!(why.contains("not from the CA of this cluster"), "{why}");
-    assert!(!stage.somebody_came());
+    assert!(!stage.has_new_client());
 }
 
 #[tokio::test]
@@ -62,7 +62,7 @@ async fn a_certificate_that_has_expired_is_refused_on_both_sides() {
         .await
         .unwrap_err();
     assert!(why.contains("this certificate has expired"), "{why}");
-    assert!(!stage.somebody_came());
+    assert!(!stage.has_new_client());
     let old = issue_at(&authority, Role::Member, "mbr_1", long_ago());
     let bundle = authority.bundle().unwrap();
     let stage = Stage::new(&old, &bundle, ListenerLimits::default()).await;
@@ -71,7 +71,7 @@ async fn a_certificate_that_has_expired_is_refused_on_both_sides() {
 }
 
 #[tokio::test]
-async fn a_connection_ends_before_the_certificate_that_was_shown_on_it() {
+async fn a_connection_closes_before_its_certificate_expires() {
     let authority = authority();
     let stage = Stage::of(&authority).await;
     let half_a_minute_left = WallTime(now().0 + 30_000 - NODE_CERT_LIFETIME.0);
@@ -84,15 +84,15 @@ async fn a_connection_ends_before_the_certificate_that_was_shown_on_it() {
 }
 
 #[tokio::test]
-async fn an_agent_cannot_pass_for_a_member() {
+async fn an_agent_cannot_impersonate_a_member() {
     let authority = authority();
     let bundle = authority.bundle().unwrap();
     for role in [Role::Agent, Role::Admin] {
         let own = issue(&authority, role, "mbr_1");
         let stage = Stage::new(&own, &bundle, ListenerLimits::default()).await;
-        let believing = client(&authority, None);
+        let trusting = client(&authority, None);
         let pinned = ClientTls::pinned(&bundle.fingerprints()[0], Protocol::Http2).unwrap();
-        for tls in [believing, pinned] {
+        for tls in [trusting, pinned] {
             let why = stage.reach(tls).await.unwrap_err();
             assert!(why.contains("not that of a member"), "{role}: {why}");
         }
@@ -100,7 +100,7 @@ async fn an_agent_cannot_pass_for_a_member() {
 }
 
 #[tokio::test]
-async fn whoever_knows_the_fingerprint_of_the_ca_believes_its_members_and_nobody_else() {
+async fn a_client_with_the_fingerprint_of_the_ca_trusts_only_its_members() {
     let (authority, other) = (crate::stage::authority(), crate::stage::authority());
     let stage = Stage::of(&authority).await;
     let pinned = |of: &kelson_trust::CertificateAuthority| {
@@ -120,7 +120,7 @@ async fn a_renewed_certificate_and_a_new_ca_count_from_the_next_handshake_on() {
     let tls = client(&old, Some(&agent));
     let mut before = stage.reach(tls.clone()).await.unwrap();
     stage.peer().await;
-    // First all believe both, then the new one signs, then the old one goes.
+    // First all trust both, then the new one signs, then the old one is removed.
     let both = old.bundle().unwrap().with(&new.bundle().unwrap()).unwrap();
     let member = issue(&new, Role::Member, "mbr_1");
     stage.tls.replace(&member, &both).unwrap();
@@ -138,14 +138,14 @@ async fn a_renewed_certificate_and_a_new_ca_count_from_the_next_handshake_on() {
     stage.reach(tls.clone()).await.unwrap();
     tls.replace(&both, Some(&agent)).unwrap();
     stage.reach(tls).await.unwrap_err();
-    // Who was let in before by what the old one has certified is cut off.
+    // Connections with a certificate of the old CA are closed.
     let mut byte = [0; 1];
     let ended = tokio::time::timeout(DEADLINE, before.read(&mut byte)).await;
     assert!(!matches!(ended.expect("it is closed"), Ok(1)));
 }
 
 #[tokio::test]
-async fn peers_that_never_finish_their_handshake_keep_nobody_out() {
+async fn stalled_handshakes_block_no_other_peer() {
     let authority = authority();
     let own = issue(&authority, Role::Member, "mbr_1");
     let limits = ListenerLimits {
@@ -160,14 +160,14 @@ async fn peers_that_never_finish_their_handshake_keep_nobody_out() {
         silent.push(TcpStream::connect(stage.address.authority()).await.unwrap());
     }
     stage.reach(client(&authority, None)).await.unwrap();
-    // The first of them had to make room.
+    // The oldest of them was evicted.
     let mut byte = [0; 1];
     let ended = tokio::time::timeout(DEADLINE, silent[0].read(&mut byte)).await;
     assert!(!matches!(ended.expect("it is closed"), Ok(1)));
 }
 
 #[tokio::test]
-async fn a_handshake_that_takes_too_long_is_given_up() {
+async fn a_slow_handshake_times_out() {
     let authority = authority();
     let own = issue(&authority, Role::Member, "mbr_1");
     let limits = ListenerLimits {
@@ -182,7 +182,7 @@ async fn a_handshake_that_takes_too_long_is_given_up() {
 }
 
 #[tokio::test]
-async fn strangers_have_so_many_places_and_the_known_are_not_counted() {
+async fn only_unauthenticated_connections_count_towards_their_limit() {
     let authority = authority();
     let own = issue(&authority, Role::Member, "mbr_1");
     let limits = ListenerLimits {
@@ -195,7 +195,7 @@ async fn strangers_have_so_many_places_and_the_known_are_not_counted() {
     let agent = issue(&authority, Role::Agent, "agt_7");
     stage.reach(client(&authority, Some(&agent))).await.unwrap();
     drop(first);
-    // The place is free once the member has seen the end.
+    // The slot is free once the member has seen the close.
     while stage.reach(client(&authority, None)).await.is_err() {
         tokio::task::yield_now().await;
     }
@@ -207,28 +207,28 @@ async fn addresses_are_tried_in_turn_and_the_one_that_worked_comes_first() {
     let authority = authority();
     let stage = Stage::of(&authority).await;
     let free = TcpListener::bind("127.0.0.1:0").await.unwrap();
-    let nobody = free.local_addr().unwrap();
+    let unused = free.local_addr().unwrap();
     drop(free);
-    let addresses: Addresses = format!("{nobody},{}", stage.address).parse().unwrap();
+    let addresses: Addresses = format!("{unused},{}", stage.address).parse().unwrap();
     let dialer = Dialer::secure(addresses, client(&authority, None));
-    assert_eq!(dialer.preferred().unwrap().port(), nobody.port());
+    assert_eq!(dialer.preferred().unwrap().port(), unused.port());
     let (_open, address) = dialer.connect().await.unwrap();
     assert_eq!(address, stage.address);
     assert_eq!(dialer.preferred(), Some(stage.address.clone()));
     dialer.skip_preferred();
-    assert_eq!(dialer.preferred().unwrap().port(), nobody.port());
+    assert_eq!(dialer.preferred().unwrap().port(), unused.port());
     drop(stage);
-    let addresses: Addresses = nobody.to_string().parse().unwrap();
+    let addresses: Addresses = unused.to_string().parse().unwrap();
     let error = Dialer::plain(addresses).connect().await.unwrap_err();
     assert!(!error.is_trust_failure());
     assert!(
-        error.to_string().starts_with(&format!("{nobody}: ")),
+        error.to_string().starts_with(&format!("{unused}: ")),
         "{error}"
     );
 }
 
 #[tokio::test]
-async fn an_address_with_credentials_is_never_spoken_to_in_plain() {
+async fn an_address_with_credentials_is_never_contacted_without_tls() {
     let plain = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let addresses: Addresses = plain.local_addr().unwrap().to_string().parse().unwrap();
     let authority = authority();
@@ -238,7 +238,7 @@ async fn an_address_with_credentials_is_never_spoken_to_in_plain() {
         let (mut stream, _) = plain.accept().await.unwrap();
         let mut head = [0; 5];
         stream.read_exact(&mut head).await.unwrap();
-        // What a server says that knows no TLS.
+        // The response of a server without TLS.
         tokio::io::AsyncWriteExt::write_all(&mut stream, b"HTTP/1.1 400 Bad Request\r\n\r\n")
             .await
             .unwrap();
@@ -253,7 +253,7 @@ async fn an_address_with_credentials_is_never_spoken_to_in_plain() {
 }
 
 #[tokio::test]
-async fn plain_connections_stay_on_this_machine() {
+async fn plaintext_connections_stay_on_this_host() {
     let addresses: Addresses = "192.0.2.1:7460".parse().unwrap();
     let error = Dialer::plain(addresses).connect().await.unwrap_err();
     assert!(
@@ -266,7 +266,7 @@ async fn plain_connections_stay_on_this_machine() {
 }
 
 #[tokio::test]
-async fn hundreds_that_come_at_once_wait_at_the_entrance_and_need_not_try_again() {
+async fn hundreds_of_simultaneous_connections_are_queued_and_need_no_retry() {
     let authority = authority();
     let tls = ServerTls::new(
         &issue(&authority, Role::Member, "mbr_1"),
@@ -274,7 +274,7 @@ async fn hundreds_that_come_at_once_wait_at_the_entrance_and_need_not_try_again(
     );
     let tcp = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = tcp.local_addr().unwrap();
-    // Nobody takes any of them.
+    // None of them is accepted yet.
     let _entrance = PortAcceptor::new(tcp, tls.unwrap(), ListenerLimits::default()).unwrap();
     let allowed = std::fs::read_to_string("/proc/sys/net/core/somaxconn").unwrap();
     for _ in 0..allowed.trim().parse::<usize>().unwrap().min(400) {
@@ -283,7 +283,7 @@ async fn hundreds_that_come_at_once_wait_at_the_entrance_and_need_not_try_again(
 }
 
 #[tokio::test]
-async fn members_that_come_for_the_log_are_told_apart_from_everybody_else_and_let_in_first() {
+async fn raft_connections_are_recognized_and_accepted_first() {
     let authority = authority();
     let tls = ServerTls::new(
         &issue(&authority, Role::Member, "mbr_1"),
@@ -293,9 +293,9 @@ async fn members_that_come_for_the_log_are_told_apart_from_everybody_else_and_le
     let address = Addresses::from(Address::from(tcp.local_addr().unwrap()));
     let (entrance, mut listener) =
         PortAcceptor::new(tcp, tls.unwrap(), ListenerLimits::default()).unwrap();
-    let (tell, mut members) = tokio::sync::mpsc::unbounded_channel();
-    // Nobody serves the listener yet, and members get in all the same.
-    let serve = move |member, connection| tell.send((member, connection)).unwrap();
+    let (sender, mut members) = tokio::sync::mpsc::unbounded_channel();
+    // The listener is not served yet, and members still connect.
+    let serve = move |member, connection| sender.send((member, connection)).unwrap();
     let work = tokio::spawn(entrance.run(serve));
     let way = |role, name, protocol| {
         let own = issue(&authority, role, name);
@@ -315,7 +315,7 @@ async fn members_that_come_for_the_log_are_told_apart_from_everybody_else_and_le
     let name = peer.certified.map(|certified| certified.identity.name);
     assert_eq!(name.as_deref(), Some("agt_7"));
     agent.await.unwrap().unwrap();
-    // An agent does not come for the log.
+    // An agent does not open a Raft connection.
     let (mut sent_away, _) = way(Role::Agent, "agt_7", Protocol::Raft)
         .connect()
         .await

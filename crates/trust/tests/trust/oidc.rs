@@ -1,4 +1,4 @@
-//! Tokens of an identity provider: which of them hold, and where its keys come from.
+//! Tokens of an identity provider: which are valid, and where its keys come from.
 
 use std::time::{SystemTime, UNIX_EPOCH};
 
@@ -56,7 +56,7 @@ impl Issuer {
         let (x, y) = (base64(&point[1..33]), base64(&point[33..]));
         let own =
             json!({"kty": "EC", "crv": "P-256", "kid": self.id, "use": "sig", "x": x, "y": y});
-        // What is not understood is passed over.
+        // Unknown content is skipped.
         json!({"keys": [{"kty": "new", "kid": "z"}, own]}).to_string()
     }
 
@@ -145,7 +145,7 @@ fn groups_may_be_nested_and_missing_ones_are_noticed() {
 }
 
 #[test]
-fn what_a_token_is_refused_for_is_said_by_name() {
+fn a_rejected_token_has_a_specific_reason() {
     let issuer = Issuer::new("a");
     let with = |claim: &str, value: Value| {
         let mut claims = claims();
@@ -218,8 +218,8 @@ fn a_published_secret_is_no_key() {
     ProviderKeys::from_json(&secret).unwrap_err();
 }
 
-/// Answers each question over TLS with the text for its path, as `localhost`; gives its port and
-/// the certificate that vouches for it.
+/// Answers each request over TLS with the body for its path, as `localhost`. Returns its port and
+/// its CA certificate.
 async fn serve(
     version: &'static rustls::SupportedProtocolVersion,
     answers: Vec<(String, String)>,
@@ -255,7 +255,7 @@ async fn serve(
                 .write_all(format!("{head}{body}").as_bytes())
                 .await
                 .unwrap();
-            // Whoever asks may have gone.
+            // The client may have gone.
             let _ = stream.shutdown().await;
         }
     });
@@ -263,9 +263,9 @@ async fn serve(
 }
 
 #[tokio::test]
-async fn keys_are_fetched_from_where_the_issuer_says_and_from_nobody_else() {
+async fn keys_are_fetched_only_from_the_address_that_the_issuer_publishes() {
     let issuer = Issuer::new("a");
-    // Where the keys are is known only once somebody listens, and the path says it all.
+    // The address of the keys is known only once the server listens, so the path carries it.
     let (port, own) = serve(&TLS13, vec![("/keys".to_owned(), issuer.published())]).await;
     let keys = format!("https://localhost:{port}/keys");
     let about = json!({"issuer": "x", "jwks_uri": keys}).to_string();

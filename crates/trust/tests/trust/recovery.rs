@@ -23,7 +23,7 @@ async fn a_newer_epoch_ends_and_prevents_connections_with_older_members() {
     let old = Stage::of(&ca).await;
 
     let member = client(&ca, Some(&issue(&ca, Role::Member, "mbr_3")));
-    assert!(new.reach(member.clone()).await.is_err() && !new.somebody_came());
+    assert!(new.reach(member.clone()).await.is_err() && !new.has_new_client());
     assert_eq!(member.fence().get(), 7);
 
     let agent = client(&ca, Some(&issue(&ca, Role::Agent, "agt_1")));

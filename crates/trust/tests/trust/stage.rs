@@ -55,7 +55,7 @@ pub(crate) fn issue_at(
         .unwrap()
 }
 
-/// A member that says one byte to everybody whose handshake is over.
+/// A member that sends one byte after each handshake.
 pub(crate) struct Stage {
     pub(crate) address: Address,
     pub(crate) tls: ServerTls,
@@ -89,11 +89,11 @@ impl Stage {
         let address = Address::from(tcp.local_addr().unwrap());
         let tls = ServerTls::new(own, bundle).unwrap();
         let mut listener = Listener::secure(tcp, tls.clone(), limits);
-        let (tell, peers) = mpsc::unbounded_channel();
+        let (sender, peers) = mpsc::unbounded_channel();
         let work = tokio::spawn(async move {
             loop {
                 let (mut connection, peer) = listener.accept().await;
-                let _ = tell.send(peer);
+                let _ = sender.send(peer);
                 tokio::spawn(async move {
                     let _ = connection.write_all(b"k").await;
                     let _ = connection.flush().await;
@@ -114,7 +114,7 @@ impl Stage {
         Dialer::secure(Addresses::from(self.address.clone()), tls)
     }
 
-    /// Connects, and hears the one byte that says that both sides believe each other.
+    /// Connects, and reads the byte that shows that both sides trust each other.
     pub(crate) async fn reach(&self, tls: ClientTls) -> Result<Connection, String> {
         let connected = self.dialer(tls).connect().await;
         let (mut connection, _) = connected.map_err(|error| error.to_string())?;
@@ -127,19 +127,19 @@ impl Stage {
         }
     }
 
-    /// Who came.
+    /// The identity of the next client.
     pub(crate) async fn peer(&mut self) -> Peer {
         let peer = tokio::time::timeout(DEADLINE, self.peers.recv()).await;
         peer.expect("somebody comes in time").unwrap()
     }
 
-    /// Whether somebody came who was not asked for yet.
-    pub(crate) fn somebody_came(&mut self) -> bool {
+    /// Whether a client has connected that the test has not taken yet.
+    pub(crate) fn has_new_client(&mut self) -> bool {
         self.peers.try_recv().is_ok()
     }
 }
 
-/// TLS of a client that believes a CA.
+/// The TLS configuration of a client that trusts a CA.
 pub(crate) fn client(
     authority: &CertificateAuthority,
     own: Option<&KeyedCertificate>,

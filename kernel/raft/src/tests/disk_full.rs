@@ -106,14 +106,14 @@ async fn a_full_disk_rejects_proposals_until_space_is_freed() {
     assert_eq!(running.lines().len(), answered, "it still answers");
     let late = running.member.inner.config.watchdog.unhealthy();
     let place = directory.display().to_string();
-    let is_told = |one: &LoopReport| {
+    let is_reported = |one: &LoopReport| {
         one.name == "log"
             && one.state == LoopState::Blocked
             && one.doing.starts_with("the disk is full: ")
             && one.doing.contains("of the 524288 needed at ")
             && one.doing.contains(&place)
     };
-    assert!(late.iter().any(is_told), "{late:?}");
+    assert!(late.iter().any(is_reported), "{late:?}");
     let lines = running.lines();
     running.shutdown().await;
 
@@ -160,7 +160,7 @@ async fn a_write_blocked_by_a_full_disk_completes_when_space_is_freed() {
 }
 
 #[tokio::test]
-async fn a_disk_full_of_old_entries_is_compacted_at_once() {
+async fn a_disk_full_of_old_entries_is_compacted_immediately() {
     let Some(disk) = SmallDisk::mount(2 << 20) else {
         return;
     };

@@ -162,7 +162,7 @@ async fn a_member_cannot_impersonate_another_and_learns_of_its_removal() {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = format!("http://{}", listener.local_addr().unwrap());
     let usher = cluster.member(1).raft_server();
-    let door = tokio::spawn(async move {
+    let server = tokio::spawn(async move {
         let (stream, _) = listener.accept().await.unwrap();
         let stream = stream.into_std().unwrap();
         usher.serve(Some(2), move || TcpStream::from_std(stream));
@@ -182,7 +182,7 @@ async fn a_member_cannot_impersonate_another_and_learns_of_its_removal() {
         .unwrap();
     let refused = within(say_as(2)).await.unwrap_err();
     assert!(refused.message().contains("was removed"), "{refused}");
-    door.await.unwrap();
+    server.await.unwrap();
     cluster.kill(2);
     cluster.shutdown().await;
 }
@@ -346,14 +346,14 @@ async fn a_joining_member_never_bootstraps_its_own_cluster() {
     cluster.run(2).await;
     cluster.kill(2);
     // Restart it without the join setting.
-    let founder = MemberConfig {
+    let first_member = MemberConfig {
         bootstrap_mode: crate::BootstrapMode::Bootstrap,
         cluster: None,
         ..cluster.config(2)
     };
     let running = within(async {
         loop {
-            match start_with(founder.clone()).await {
+            match start_with(first_member.clone()).await {
                 Ok(running) => return running,
                 Err(RaftError::InUse { .. }) => tokio::task::yield_now().await,
                 Err(error) => panic!("{error}"),

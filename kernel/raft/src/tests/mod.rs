@@ -32,7 +32,7 @@ use super::{Encode, Member, MemberConfig, Position, StateMachine, StateMachineEr
 const DEADLINE: Duration = Duration::from_secs(60);
 
 /// Releases journals that were made to hang.
-static GOES_ON: OnceLock<()> = OnceLock::new();
+static RESUME: OnceLock<()> = OnceLock::new();
 
 /// A state machine that records and publishes every payload.
 pub(crate) struct Journal {
@@ -61,7 +61,7 @@ impl StateMachine for Journal {
             }),
             "panic" => panic!("this machine panics when asked to"),
             "hang" => {
-                GOES_ON.wait();
+                RESUME.wait();
                 Ok(Vec::new())
             }
             noise if noise.starts_with("noise") => Ok(Vec::new()),

@@ -284,7 +284,7 @@ async fn a_hung_apply_stops_no_replication_and_causes_no_election() {
     }
     assert_eq!(leader.applied(), applied);
     assert_eq!(ALL.map(|id| cluster.member(id).term()), [term; 3]);
-    GOES_ON.set(()).unwrap();
+    RESUME.set(()).unwrap();
     cluster.converge().await;
     cluster.shutdown().await;
 }

@@ -28,7 +28,7 @@ impl Leader {
         leader.world.serve(&service("web"), spec("a", 1));
         let due = ClusterTime(leader.world.now.0 + 5000);
         let turn = leader.one();
-        leader.count(&turn, |wish| wish.wake_at = Some(due));
+        leader.count(&turn, |request| request.wake_at = Some(due));
         (leader, due)
     }
 
@@ -47,25 +47,25 @@ impl Leader {
         self.plan().turns.is_empty()
     }
 
-    /// Answers a turn that says nothing new: no entry is written.
+    /// Answers a turn with no change: no entry is written.
     pub(crate) fn nothing(&mut self, turn: &PlannedTurn) {
         self.memory.turn_succeeded(turn, &self.world.state);
     }
 
     /// Commits what a turn wants.
-    pub(crate) fn count(&mut self, turn: &PlannedTurn, wish: impl FnOnce(&mut CommitTurn)) {
+    pub(crate) fn count(&mut self, turn: &PlannedTurn, fill: impl FnOnce(&mut CommitTurn)) {
         let mut command = CommitTurn {
             cursor: turn.cursor,
             common_cursor: self.memory.common_cursor(turn),
             ..self.world.turn(&turn.request.seat)
         };
         assert_eq!(command.turn_no, turn.request.turn_no);
-        wish(&mut command);
+        fill(&mut command);
         counted(self.world.apply(Command::CommitTurn(command)));
         self.memory.turn_succeeded(turn, &self.world.state);
     }
 
-    /// Lets every turn say nothing until nothing happens any more.
+    /// Answers every turn with no change until none is left.
     pub(crate) fn settle(&mut self) {
         for _ in 0..10 {
             let round = self.plan();

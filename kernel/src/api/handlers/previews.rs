@@ -335,8 +335,11 @@ mod tests {
             "waiting": [waits(&web), waits(&vault)]});
         let mut preview: Preview = serde_json::from_value(preview).unwrap();
         redact(&mut preview, &"shop".parse().unwrap());
-        let told = json!(preview).to_string();
-        assert!(!told.contains("bank") && !told.contains("vault"), "{told}");
+        let reported = json!(preview).to_string();
+        assert!(
+            !reported.contains("bank") && !reported.contains("vault"),
+            "{reported}"
+        );
         let launches: Vec<usize> = preview.steps.iter().map(|it| it.launches.len()).collect();
         assert_eq!(launches, [1]);
         assert_eq!((preview.other_stops, preview.waiting.len()), (1, 1));

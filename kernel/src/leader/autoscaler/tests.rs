@@ -24,13 +24,13 @@ use crate::configuration::prometheus::Prometheus;
 use crate::handle::load_reports::{AgentLoad, MemberLoad};
 use crate::support::get;
 use crate::support::session::{Session, attach};
-use crate::support::talker::{Talker, accept, accept_in_parts, framework, key, workload};
+use crate::support::text_host::{TextHost, accept, accept_in_parts, framework, key, workload};
 use crate::support::trio::{Peer, Start, until};
 
 async fn start() -> Peer {
     let start = Start {
         lease: Duration::from_secs(60),
-        host: Arc::new(|| Arc::new(Talker::default())),
+        host: Arc::new(|| Arc::new(TextHost::default())),
     };
     let peer = start.found("a").await;
     let pools = framework(&peer.kernel, "pools", "autoscale Pool 1", json!({})).await;

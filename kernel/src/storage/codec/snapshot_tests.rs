@@ -119,8 +119,11 @@ fn any_truncation_or_corruption_is_rejected() {
         bad[place] = good[place];
     }
     bad.push(0);
-    let told = read(&bad).unwrap_err();
-    assert!(matches!(told, CodecError::Damaged("it has trailing data")));
+    let message = read(&bad).unwrap_err();
+    assert!(matches!(
+        message,
+        CodecError::Damaged("it has trailing data")
+    ));
 }
 
 #[test]

@@ -93,8 +93,8 @@ fn an_unknown_encoding_is_an_error() {
     assert!(matches!(decode_entry(&bytes), Err(CodecError::Body(_))));
     let mut bytes = encode_entry(&sample()[0], 0).unwrap();
     bytes[0] = 3;
-    let told = decode_entry(&bytes).unwrap_err().to_string();
-    assert_eq!(told, "form 3 is not supported by this binary");
+    let message = decode_entry(&bytes).unwrap_err().to_string();
+    assert_eq!(message, "form 3 is not supported by this binary");
 }
 
 #[test]

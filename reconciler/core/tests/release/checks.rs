@@ -7,7 +7,7 @@ use super::world::*;
 use crate::support::codes;
 
 #[test]
-fn a_circle_is_told_at_each_of_its_places_and_the_rest_goes_ahead() {
+fn a_cycle_is_reported_at_each_of_its_positions_and_the_rest_is_applied() {
     let (a, b, c) = (on("a"), on("b"), on("c"));
     let loaded = load(&[("a", &b, 1), ("b", &c, 1), ("c", &a, 1), ("d", &a, 1)]);
     assert_eq!(codes(&loaded.faults), [Code::Cycle; 3]);
@@ -61,7 +61,7 @@ fn only_a_job_is_a_hook_and_only_a_field_of_the_specification_is_ignored() {
 }
 
 #[test]
-fn a_lifecycle_is_taken_or_has_a_fault_and_what_says_nothing_is_the_default() {
+fn a_lifecycle_is_accepted_or_has_an_error_and_an_empty_one_is_the_default() {
     for odd in [
         "wave: 1.0",
         "wave: 1e2",

@@ -29,7 +29,7 @@ fn beside_a_typo(objects: &[Object<'_>]) -> LoadedCommit {
 }
 
 #[test]
-fn a_fault_keeps_back_all_of_a_revision_only_where_the_source_is_atomic() {
+fn an_error_blocks_a_whole_revision_only_if_the_source_is_atomic() {
     let mut world = World::of(&[("web", "", 1)]);
     world.commit_loaded(beside_a_typo(&[("web", "", 2)]));
     world.terms.is_atomic = true;
@@ -114,16 +114,16 @@ fn a_hook_that_is_due_where_no_manifest_differs_waits_for_its_window() {
 }
 
 #[test]
-fn what_was_approved_once_is_approved_no_more_after_git_has_taken_over_a_change_by_hand() {
+fn an_approval_lapses_after_git_adopts_a_manual_change() {
     let mut world = World::of(&[("web", "", 1)]);
     (world.terms.is_gated, world.terms.is_manual) = (true, true);
     world.commit(&[("web", "", 2)]);
     approve(&mut world);
     assert_eq!(world.finish(), ["web"]);
     world.commit(&[("web", "", 3)]);
-    let by_hand = world.loaded.objects.iter().next().unwrap();
-    let by_hand = by_hand.desired.spec.clone();
-    world.live("web").spec = by_hand;
+    let manual = world.loaded.objects.iter().next().unwrap();
+    let manual = manual.desired.spec.clone();
+    world.live("web").spec = manual;
     assert_eq!(world.pass(), NOTHING);
     world.commit(&[("web", "", 2)]);
     assert_eq!(held(&world), Some(HoldReason::Approval));

@@ -9,7 +9,7 @@ use serde_json::json;
 
 use super::world::*;
 use crate::support::plans::change_all;
-use crate::support::set_by_hand;
+use crate::support::set_manually;
 
 const ALL: [&str; 3] = ["migrate", "web", "smoke"];
 
@@ -29,14 +29,14 @@ fn hooks_run_once_around_each_change_and_know_the_revision() {
         world.commit(&shop(version));
         assert_eq!(world.finish(), ALL);
         let revision = json!(world.revision);
-        let told = world.live("smoke").spec.pointer("/run/env/KELSON_REVISION");
-        assert_eq!(told, Some(revision));
+        let reported = world.live("smoke").spec.pointer("/run/env/KELSON_REVISION");
+        assert_eq!(reported, Some(revision));
         assert_eq!(world.plan().sync(&world.loaded), Sync::Synced);
         assert_eq!(summary(&world.plan()), "4 unchanged");
     }
     world.commit(&shop(2));
-    let told = "1 to update, 2 to run, 2 of these deferred, 1 unchanged";
-    assert_eq!(summary(&world.plan()), told);
+    let reported = "1 to update, 2 to run, 2 of these deferred, 1 unchanged";
+    assert_eq!(summary(&world.plan()), reported);
 }
 
 #[test]
@@ -64,7 +64,7 @@ fn neither_a_typo_nor_its_repair_runs_a_hook() {
 }
 
 #[test]
-fn a_hook_before_that_fails_or_has_a_fault_holds_changes_and_removals() {
+fn a_failed_or_invalid_before_hook_blocks_changes_and_removals() {
     let mut world = World::of(&[shop(1), vec![("old", "", 1)]].concat());
     let mut commit = shop(2);
     commit[0].1 = "hook: before, nonsense";
@@ -102,7 +102,7 @@ fn a_rollback_of_a_release_that_failed_runs_all_hooks_and_so_does_the_same_failu
 }
 
 #[test]
-fn a_run_under_way_ends_before_that_of_a_newer_revision_begins() {
+fn a_run_in_progress_ends_before_that_of_a_newer_revision_begins() {
     let mut world = World::of(&shop(1));
     world.commit(&shop(2));
     assert_eq!(world.pass(), ["migrate"]);
@@ -131,9 +131,9 @@ fn a_change_of_a_hook_runs_that_one_unless_it_is_for_failures() {
 }
 
 #[test]
-fn a_change_by_hand_is_undone_and_runs_no_hook() {
+fn a_manual_change_is_reverted_and_runs_no_hook() {
     let mut world = World::of(&shop(1));
-    set_by_hand(world.live("web"), "/instances", json!(7), "alice");
+    set_manually(world.live("web"), "/instances", json!(7), "alice");
     assert_eq!(world.finish(), ["web"]);
 }
 

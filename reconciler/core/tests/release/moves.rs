@@ -4,7 +4,7 @@ use kelson_model::object::Health;
 use kelson_reconciler_core::render::FileContents;
 
 use super::world::*;
-use crate::support::plans::{release, told};
+use crate::support::plans::{release, rendered_lines};
 
 #[test]
 fn a_rename_is_a_change_and_nothing_goes_whatever_guards_it() {
@@ -16,7 +16,7 @@ fn a_rename_is_a_change_and_nothing_goes_whatever_guards_it() {
         (1, 0, 0)
     );
     let line = "~ Service default/www  metadata.name web → www  (www.yaml:4)";
-    assert_eq!(told(&plan, &FileContents::new())[0], line);
+    assert_eq!(rendered_lines(&plan, &FileContents::new())[0], line);
 
     world.commit(&[("web", "", 1), ("www", "movedFrom: {name: web}", 1)]);
     assert!(
@@ -82,7 +82,7 @@ fn nothing_is_renamed_where_it_is_not_clear_who_is_to_have_the_tasks() {
 }
 
 #[test]
-fn what_was_never_renamed_is_not_renamed_back_onto_the_volumes_that_were_left() {
+fn an_object_that_was_never_renamed_is_not_renamed_back_onto_leftover_volumes() {
     let mut world = World::of(&[
         ("api", "", 1),
         ("db", "", 1),
@@ -109,7 +109,7 @@ fn a_former_name_that_is_not_there_holds_a_revision_that_takes_away_one_of_that_
 }
 
 #[test]
-fn a_fault_elsewhere_does_not_let_a_doubtful_former_name_pass() {
+fn an_error_elsewhere_does_not_let_a_doubtful_former_name_pass() {
     let with = |last| [("api", "", 1), ("db", "", 1), last];
     let mut world = World::of(&with(("b", "", 1)));
     let typo = with(("d", "movedFrom: {name: c}", 1));

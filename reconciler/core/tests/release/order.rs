@@ -11,8 +11,8 @@ use proptest::prelude::*;
 use serde_json::json;
 
 use super::world::*;
-use crate::support::plans::told;
-use crate::support::set_by_hand;
+use crate::support::plans::rendered_lines;
+use crate::support::set_manually;
 
 #[test]
 fn a_wave_begins_when_all_below_it_are_healthy() {
@@ -42,7 +42,7 @@ fn a_plan_shows_what_comes_later_in_its_order() {
         then,
         change("web"),
     ];
-    assert_eq!(told(&plan, &FileContents::new())[..5], lines);
+    assert_eq!(rendered_lines(&plan, &FileContents::new())[..5], lines);
     assert_eq!(summary(&plan), "3 to update, 2 of these deferred");
     let saved = serde_json::to_string(&plan).unwrap();
     let mut read: Plan = serde_json::from_str(&saved).unwrap();
@@ -52,7 +52,7 @@ fn a_plan_shows_what_comes_later_in_its_order() {
 }
 
 #[test]
-fn the_whole_chain_is_told_down_to_its_cause() {
+fn the_whole_chain_is_reported_down_to_its_cause() {
     let needs = on("db");
     let mut world = World::default();
     world.commit(&[
@@ -70,7 +70,7 @@ fn the_whole_chain_is_told_down_to_its_cause() {
 }
 
 #[test]
-fn a_release_is_stuck_behind_what_is_not_there_and_not_behind_what_is_on_its_way() {
+fn a_release_is_stuck_behind_a_missing_object_and_not_behind_a_progressing_one() {
     for (needed, is_stuck) in [("db", false), ("bd", true)] {
         let mut world = World::default();
         world.commit(&[("db", "", 1), ("api", &on(needed), 1)]);
@@ -162,7 +162,7 @@ fn the_newest_revision_takes_the_place_of_one_that_never_becomes_healthy() {
 }
 
 #[test]
-fn what_was_rolled_back_or_has_a_fault_is_not_healthy_whatever_its_tasks_do() {
+fn a_rolled_back_or_invalid_object_is_unhealthy_whatever_its_tasks_do() {
     let mut world = World::of(&[("db", "", 1), ("web", "wave: 1", 1)]);
     world.commit(&[("db", "nonsense", 1), ("web", "wave: 1", 2)]);
     assert!(world.why("web").contains("db.yaml has an error"));
@@ -203,7 +203,7 @@ fn until_accepted_does_not_wait_for_health() {
 fn drift_is_undone_and_a_move_recorded_while_a_lower_wave_is_sick() {
     let mut world = World::of(&[("db", "", 1), ("web", "wave: 1", 1), ("ui", "wave: 1", 1)]);
     world.live("db").health = Health::Degraded;
-    set_by_hand(world.live("web"), "/instances", json!(7), "alice");
+    set_manually(world.live("web"), "/instances", json!(7), "alice");
     world.live("ui").origin = None;
     let plan = world.plan();
     assert_eq!((plan.steps.len(), plan.later.len()), (2, 0));
@@ -224,7 +224,7 @@ fn chain(length: usize, last: usize) -> LoadedCommit {
 }
 
 #[test]
-fn a_chain_of_ten_thousand_is_planned_and_told_in_few_words() {
+fn a_chain_of_ten_thousand_is_planned_and_reported_briefly() {
     let mut world = World::default();
     world.commit_loaded(chain(10_000, 10_000));
     let plan = world.plan();
@@ -316,7 +316,7 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: 32, failure_persistence: None, ..ProptestConfig::default() })]
 
     #[test]
-    fn any_order_is_kept_and_comes_to_an_end_whenever_commits_cut_in(
+    fn any_order_is_kept_and_completes_whenever_commits_interrupt(
         commits in prop::collection::vec((shape(), 0..7_usize, any::<bool>(), 0..8_usize), 1..5),
         luck in any::<u64>(),
     ) {

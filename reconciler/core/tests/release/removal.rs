@@ -23,7 +23,7 @@ fn objects_go_in_reverse_each_once_the_former_has_really_gone() {
 }
 
 #[test]
-fn what_is_replaced_goes_once_the_later_waves_do_well_without_it() {
+fn a_replaced_object_is_deleted_once_the_later_waves_are_healthy_without_it() {
     let mut world = World::of(&[("old", "", 1), ("web", "wave: 1", 1)]);
     world.commit(&[("new", "", 1), ("web", "wave: 1", 2)]);
     assert_eq!(world.finish(), ["new", "web", "-old"]);

@@ -30,7 +30,7 @@ fn depending_on(namespace: &str) -> String {
 }
 
 #[test]
-fn a_tenant_is_not_told_how_an_object_of_another_namespace_does() {
+fn a_tenant_cannot_see_the_health_of_an_object_in_another_namespace() {
     let (usual, both) = (json!({}), json!({"namespaces": ["shop", "bank"]}));
     assert!(is_taken(&depending_on("shop/data"), &usual, &usual));
     assert!(is_taken(&depending_on("bank"), &both, &usual));
@@ -40,7 +40,7 @@ fn a_tenant_is_not_told_how_an_object_of_another_namespace_does() {
 }
 
 #[test]
-fn a_tenant_declares_no_source_that_reads_what_is_the_members_own() {
+fn a_tenant_declares_no_source_that_reads_the_files_of_a_member() {
     let declaring = |git: &str| {
         format!(
             "apiVersion: kelson/v1\nkind: Source\nmetadata: {{name: peek, namespace: shop}}\nspec: {{git: {{{git}}}}}\n"
@@ -74,7 +74,7 @@ fn a_tenant_declares_no_source_that_reads_what_is_the_members_own() {
 }
 
 #[test]
-fn a_namespace_is_opened_to_depend_on_by_all_through_whom_the_rights_came() {
+fn depending_on_a_namespace_needs_the_consent_of_every_delegating_source() {
     let shown = json!({"namespaces": ["shop"], "dependOn": ["platform"]});
     let (usual, narrow) = (json!({}), json!({"namespaces": ["shop"]}));
     assert!(is_taken(&depending_on("platform/db"), &shown, &usual));
@@ -86,7 +86,7 @@ fn a_namespace_is_opened_to_depend_on_by_all_through_whom_the_rights_came() {
 }
 
 #[test]
-fn a_source_declares_only_addresses_that_all_allow_through_whom_its_rights_came() {
+fn a_source_declares_only_addresses_that_every_delegating_source_allows() {
     let declaring = |url: &str| {
         format!(
             "apiVersion: kelson/v1\nkind: Source\nmetadata: {{name: peek, namespace: shop}}\nspec: {{git: {{url: '{url}'}}}}\n"

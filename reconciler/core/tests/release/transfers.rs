@@ -92,7 +92,7 @@ fn only_a_source_with_another_url_is_judged_by_its_status() {
 }
 
 #[test]
-fn nothing_goes_before_a_source_with_errors_has_told_them() {
+fn nothing_is_deleted_before_a_source_with_errors_has_reported_them() {
     assert!(stays(Reads::AnotherAddress, 'b', Sync::Unknown, None));
     assert!(!stays(Reads::AnotherAddress, 'b', Sync::OutOfSync, None));
 }
@@ -162,7 +162,7 @@ fn the_approval_of_a_transfer_is_none_of_a_removal() {
 
 #[test]
 fn nor_does_it_become_one_while_the_object_is_suspended() {
-    let suspended = [said(Order::Suspend(Some(key("moved"))))];
+    let suspended = [override_with(Order::Suspend(Some(key("moved"))))];
     let given = without_moved_under("shop", true, &suspended, None).consent;
     let rest = without_moved_under("shop", true, &suspended, given.as_ref());
     assert!(rest.held.is_none());
@@ -185,7 +185,7 @@ fn what_a_source_may_not_touch_any_more_is_not_removed_and_still_goes_over() {
     assert!(goes_over(&without_moved("bank", true)));
 }
 
-fn said(order: Order) -> Override {
+fn override_with(order: Order) -> Override {
     Override {
         order,
         by: Principal::new("alice", "cli"),
@@ -203,7 +203,7 @@ fn at_a(name: &str, order: Option<Order>) -> SourceRecord {
         observed: Some(revision('a')),
         applied: Some(revision('a')),
         sync: Sync::Synced,
-        overrides: order.map(said).into_iter().collect(),
+        overrides: order.map(override_with).into_iter().collect(),
         ..SourceRecord::default()
     }
 }
@@ -255,7 +255,7 @@ fn plan_under(source: &str, terms: SourceControls<'_>) -> Plan {
 }
 
 #[test]
-fn a_pinned_source_of_the_same_branch_keeps_only_what_is_reserved() {
+fn a_pinned_source_of_the_same_branch_keeps_only_reserved_objects() {
     for order in [Order::Pin(revision('a')), Order::Promote(revision('a'))] {
         let prod = at_a("Environment/prod", Some(order));
         for (name, step) in [("moved", None), ("other", Some(StepKind::Delete))] {
@@ -275,7 +275,7 @@ fn a_pinned_source_of_the_same_branch_keeps_only_what_is_reserved() {
 }
 
 #[test]
-fn what_is_wanted_stays_and_goes_over_only_to_a_revision_that_is_applied() {
+fn a_wanted_object_stays_and_transfers_only_to_an_applied_revision() {
     let wanting = |reason, order| SourceRecord {
         kept: vec![Kept {
             object: key("moved"),

@@ -68,7 +68,7 @@ fn windows_that_never_open_are_answered_all_the_same() {
 }
 
 #[test]
-fn what_is_no_window_is_told_with_its_place_and_keeps_all_back() {
+fn an_invalid_window_is_reported_with_its_position_and_blocks_everything() {
     let bad = windows(json!([
         {"duration": "1h"},
         {"allow": "soon", "duration": "1h"},

@@ -18,7 +18,7 @@ use kelson_reconciler_core::plan::{
 use crate::support::plans::{Observed, change_all};
 use crate::support::{accepted, load_with};
 
-/// Service, and a Job that says the same of its tasks.
+/// Service, and a Job with the same task template.
 pub(crate) static KINDS: LazyLock<Kinds> = LazyLock::new(|| {
     let schema = serde_json::json!({"$ref": "urn:kelson:template", "properties": {"instances": {"type": "integer", "default": 1}}});
     let kind = |name: &str| KindDescription {
@@ -42,7 +42,7 @@ pub(crate) static KINDS: LazyLock<Kinds> = LazyLock::new(|| {
     Kinds::new([("both", &description)]).0
 });
 
-/// A name, what its lifecycle says, and its version. What has `hook:` is a Job.
+/// A name, its lifecycle, and its version. One with `hook:` is a Job.
 pub(crate) type Object<'a> = (&'a str, &'a str, u32);
 
 pub(crate) fn manifest((name, lifecycle, version): Object<'_>) -> String {
@@ -176,7 +176,7 @@ impl World {
         begun
     }
 
-    /// What was on its way is healthy, or gone.
+    /// Each object in progress becomes healthy, or is gone.
     pub(crate) fn settle(&mut self) {
         self.leaving.clear();
         change_all(&mut self.observed, |live| {

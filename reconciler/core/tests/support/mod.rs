@@ -126,8 +126,8 @@ pub(crate) fn with_instances(live: &mut ObservedObject, instances: u32) {
     live.spec = spec.into();
 }
 
-/// Sets a field by hand, as the kernel keeps it.
-pub(crate) fn set_by_hand(live: &mut ObservedObject, path: &str, value: Value, by: &str) {
+/// Sets a field manually, as the kernel records it.
+pub(crate) fn set_manually(live: &mut ObservedObject, path: &str, value: Value, by: &str) {
     let accepted = live.accepted_spec().clone();
     let mut fields = live
         .by_hand
@@ -165,7 +165,7 @@ pub(crate) fn codes(faults: &[Fault]) -> Vec<ToldCode> {
     faults.iter().map(|fault| fault.code.clone()).collect()
 }
 
-/// `code file:line:column` of each fault.
+/// `code file:line:column` of each error.
 pub(crate) fn places(faults: &[Fault]) -> Vec<String> {
     faults
         .iter()

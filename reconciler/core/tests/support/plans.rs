@@ -79,7 +79,7 @@ pub(crate) fn plan_with(
     plan(loaded, observed, context)
 }
 
-/// A person's word for a hold, as the kernel keeps it.
+/// A user's confirmation of a hold, as the kernel records it.
 pub(crate) fn release(held: &Held) -> Release {
     Release {
         reason: held.reason.clone(),
@@ -100,8 +100,8 @@ pub(crate) fn deletions(plan: &Plan) -> Vec<(&str, Option<&str>)> {
         .collect()
 }
 
-/// The lines that people read.
-pub(crate) fn told(plan: &Plan, texts: &FileContents) -> Vec<String> {
+/// The lines of the rendered plan.
+pub(crate) fn rendered_lines(plan: &Plan, texts: &FileContents) -> Vec<String> {
     plan_lines(plan, texts)
         .into_iter()
         .map(|line| line.text)

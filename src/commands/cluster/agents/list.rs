@@ -289,9 +289,9 @@ agt_2  a     ready  0      0/8   0/16Gi  -                      -          10.0.
         );
         assert!(text.contains("draining"), "{text}");
         let last = text.lines().last();
-        let told =
+        let message =
             "agt_1 is drained by alice (cli): new disk; remaining tasks are stopped at 10:10:00";
-        assert_eq!(last, Some(told));
+        assert_eq!(last, Some(message));
     }
 
     #[test]

@@ -401,11 +401,13 @@ fn a_rejected_component_or_an_unhandled_kind_fails_the_wait() {
     let mut crows = two.objects.clone();
     crows.iter_mut().for_each(|it| it.name = "crows".to_owned());
     two.objects.append(&mut crows);
-    let told = verdict_for(&two, None, Wanted::Healthy);
-    assert!(matches!(told, Verdict::Failed(why) if why.contains("web") && why.contains("crows")));
+    let reported = verdict_for(&two, None, Wanted::Healthy);
+    assert!(
+        matches!(reported, Verdict::Failed(why) if why.contains("web") && why.contains("crows"))
+    );
     // A scheduler's own reason never counts as a rejection, whatever its text.
-    let said = verdict_for(&of("Bird", None), Some("web"), Wanted::Healthy);
-    assert!(matches!(said, Verdict::Pending(_)), "{said:?}");
+    let message = verdict_for(&of("Bird", None), Some("web"), Wanted::Healthy);
+    assert!(matches!(message, Verdict::Pending(_)), "{message:?}");
     let mut awaited = of("Bird", Some(Standing::Unhandled));
     let mut framework = of(FRAMEWORK, None).objects;
     for object in &mut framework {
@@ -533,8 +535,8 @@ fn the_changes_of_a_newer_held_revision_do_not_block_the_wait() {
         of("Healthy", &kept, waits(), Wanted::Healthy),
         Verdict::Satisfied
     );
-    let under_way = of("Progressing", &kept, waits(), Wanted::Healthy);
-    assert!(matches!(under_way, Verdict::Pending(_)), "{under_way:?}");
+    let in_flight = of("Progressing", &kept, waits(), Wanted::Healthy);
+    assert!(matches!(in_flight, Verdict::Pending(_)), "{in_flight:?}");
     let failed = json!({"sync": "OutOfSync", "rollout": {"state": "rolledBack"}});
     let failed = of("Degraded", &kept, failed, Wanted::Healthy);
     assert!(matches!(failed, Verdict::Failed(_)), "{failed:?}");

@@ -1,5 +1,5 @@
-//! `kind: Flock`: a small framework with a configuration, a check and a verb of its own. In tests
-//! it competes with `service` for too little capacity.
+//! `kind: Flock`: a small framework with a configuration, a check and a command of its own. In
+//! tests it competes with `service` for too little capacity.
 
 use kelson_sdk::serde_json::{Value, from_value, json};
 use kelson_sdk::{Call, Framework, Problem, Slots, Span, Spec, Turn, Work, field};
@@ -47,7 +47,7 @@ impl Spec for Flock {
     }
 }
 
-/// Adds seeds to those of the namespace, and says how many there are.
+/// Adds seeds to those of the namespace, and returns the total.
 fn feed(turn: &mut Turn<'_>, call: &Call) -> Result<Value, String> {
     let before: u64 = turn.read.shared("seeds")?.unwrap_or(0);
     let more = call.arguments.get("seeds").and_then(Value::as_u64);

@@ -45,7 +45,7 @@ fn stage(birds: u32) -> Stage {
 }
 
 #[test]
-fn who_feeds_birds_is_told_how_many_seeds_there_are() {
+fn a_call_that_feeds_birds_returns_the_number_of_seeds() {
     let call = |id: u64, verb: &str, arguments: &str| Call {
         id,
         since: 1,

@@ -1,4 +1,4 @@
-//! The birds of a later version: a flock may say its song.
+//! The birds of a later version: a flock may set its song.
 //!
 //! It exists for upgrades: the same kind, with one field more.
 

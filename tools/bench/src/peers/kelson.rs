@@ -78,7 +78,10 @@ pub(crate) fn commit_to_running(
     cluster.client.wait_for_kind(&address, "Service")?;
     wait_for("the first commit is observed", DEADLINE, || {
         let path = "/v1/status?namespace=nowhere";
-        let status = cluster.client.way().ask(&address, "GET", path, "")?;
+        let status = cluster
+            .client
+            .admin_client()
+            .ask(&address, "GET", path, "")?;
         let observed = status.pointer("/source/observed").and_then(Value::as_str);
         Ok(if observed == Some(first.as_str()) {
             Look::Found(())

@@ -63,13 +63,13 @@ impl Etcd {
                     .arg(authorities);
                 command.arg(format!("--{side}client-cert-auth"));
             }
-            let said = File::create(data.with_extension("stderr"))?;
+            let output = File::create(data.with_extension("stderr"))?;
             command
                 // By this name it is found and ended when this process is killed.
                 .env("KELSON_TESTKIT", &data)
                 .stdin(Stdio::null())
                 .stdout(Stdio::null())
-                .stderr(said);
+                .stderr(output);
             let child = command.spawn().context("cannot start etcd")?;
             started.push((child, address(number)));
         }
@@ -88,7 +88,7 @@ impl Etcd {
         self.members.iter().map(|(child, _)| child.id()).collect()
     }
 
-    /// The address of the member that leads.
+    /// The address of the leader.
     pub(super) async fn leader(&self, tls: &ClientTls) -> Result<&str> {
         for (_, address) in &self.members {
             for channel in connect(tls, address, 1).await? {
@@ -193,15 +193,15 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_etcd_says_of_itself_is_read() {
+    fn the_status_of_etcd_is_read() {
         // As a follower of version 3.4 has answered.
-        let told: &[u8] = &[
+        let reported: &[u8] = &[
             0x0a, 0x18, 0x08, 0xf6, 0x9a, 0xbb, 0xc1, 0x8f, 0xfc, 0xbd, 0xf3, 0x28, 0x10, 0x9e,
             0x95, 0x8a, 0x91, 0x88, 0xb8, 0xa2, 0xd3, 0x46, 0x18, 0x03, 0x20, 0x02, 0x12, 0x06,
             0x33, 0x2e, 0x34, 0x2e, 0x32, 0x33, 0x18, 0x80, 0xa0, 0x01, 0x20, 0x83, 0xa1, 0x93,
             0xf9, 0xae, 0x92, 0xc7, 0xb2, 0x43,
         ];
-        let status = StatusResponse::decode(told).unwrap();
+        let status = StatusResponse::decode(reported).unwrap();
         assert_eq!(status.leader, 0x4365_1c92_ef24_d083);
         assert_eq!(status.header.unwrap().member_id, 0x46a6_89c0_8222_8a9e);
     }

@@ -37,7 +37,7 @@ enum Line {
 }
 
 impl Submitter {
-    /// Begins as a client of this name, which nobody has had.
+    /// Starts as a client of this unused name.
     pub(super) async fn begin(
         channel: Channel,
         name: String,
@@ -91,7 +91,7 @@ impl Caller for Submitter {
                 let answers = kernel.submit(tokio_stream::once(request)).await?;
                 let mut answers = answers.into_inner();
                 let answer = answers.message().await?;
-                // To its end: the member would be told of a call that is cut off.
+                // Read to the end, or the member would see a cancelled call.
                 while answers.message().await?.is_some() {}
                 answer
             }

@@ -1,5 +1,5 @@
-//! `affinity`: on 5,000 agents in three zones as many tasks, all of one Service: one on each
-//! machine; then all in the zone where another task runs; then evenly over the zones.
+//! `affinity`: on 5,000 agents in three zones as many tasks, all of one Service: one on each node;
+//! then all in the zone where another task runs; then evenly over the zones.
 //!
 //! One member as a process, over TLS, with its log on disk, and simulated agents in this one.
 //! The tasks of one trial stay for the next.

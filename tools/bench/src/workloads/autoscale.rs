@@ -255,7 +255,7 @@ fn idle(options: Options, services: usize, report: &mut Report) -> Result<()> {
         )
     };
     cluster.place(&Vec::from_iter((0..services).map(service)), services as u64)?;
-    let (api, address) = (cluster.client.way(), cluster.address()?);
+    let (api, address) = (cluster.client.admin_client(), cluster.address()?);
     api.rest(&address)?;
     let status = api.ask(&address, "GET", "/v1/status", "")?;
     let objects = kelson_testkit::status::objects(&status).iter();

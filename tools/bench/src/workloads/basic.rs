@@ -1,9 +1,9 @@
 //! `basic`: 10,000 tasks for 5,000 agents on which 1,000 tasks run already, then 50,000 more; and
-//! 30,000 tasks on 15,000 agents, each of which may run on one machine alone.
+//! 30,000 tasks on 15,000 agents, each of which may run on one node only.
 //!
-//! One member as a process, over TLS, with its log on disk, and simulated agents in this one,
-//! with 4 cpus and 32 GiB each. The tasks are Services of 100, and those for one machine of two,
-//! and take 0.1 cpus and 500 MiB each.
+//! One member as a process, over TLS, with its log on disk, and simulated agents in this one, with
+//! 4 CPUs and 32 GiB each. The tasks are Services of 100, and those for one node of two, and take
+//! 0.1 CPUs and 500 MiB each.
 
 use crate::{Cluster, Options, Tenant, Trial};
 use anyhow::Result;

@@ -1,8 +1,8 @@
 //! `boundary`: what crossing into the sandbox costs: turns with 1 to 5,000 offers that are looked
 //! at, or all taken; a fresh instance; a restore.
 //!
-//! The reference is the same work on the same rows without a sandbox, in the same run: its ratio
-//! says more than any time on a shared machine.
+//! The reference is the same work on the same rows without a sandbox, in the same run: on a shared
+//! host, the ratio is more reliable than any time.
 
 use std::collections::BTreeMap;
 use std::hint::black_box;

@@ -1,11 +1,11 @@
-//! `churn`: 100,000 tasks that end by themselves after 30 s and are replaced, and somebody who
-//! wants one task more meanwhile.
+//! `churn`: 100,000 tasks that exit after 30 s and are replaced, and a client that requests one
+//! more task meanwhile.
 //!
-//! One member as a process, over TLS, with its log on disk, and simulated agents in this one,
-//! whose tasks run for 20 to 40 s: about 3,300 launches and as many ends a second. Every now and
-//! then a Service in another namespace is set from no task to one; a watch there tells when it
-//! runs. The reference, in the same run: the same before anything else runs. The paper on Mesos
-//! (NSDI'11) asks this question, and finds that less than a second is added.
+//! One member as a process, over TLS, with its log on disk, and simulated agents in this one, whose
+//! tasks run for 20 to 40 s: about 3,300 launches and as many exits a second. Periodically, a
+//! Service in another namespace is scaled from zero to one; a watch there reports when it runs. The
+//! reference, in the same run: the same before anything else runs. The paper on Mesos (NSDI'11)
+//! asks this question, and finds that less than a second is added.
 
 use std::time::{Duration, Instant};
 
@@ -38,7 +38,7 @@ pub(super) fn main() -> Result<()> {
     let cluster = Cluster::raise(options, plan)?;
     let mut newcomer = Newcomer::new(cluster, 2 * samples)?;
     newcomer.cluster.rest(options)?;
-    let calm = newcomer.take(samples)?;
+    let unloaded = newcomer.take(samples)?;
 
     let services = tasks.div_ceil(TASKS);
     let objects = (0..services).map(|number| {
@@ -63,7 +63,7 @@ pub(super) fn main() -> Result<()> {
     let (took, used) = (begun.elapsed(), cpu().saturating_sub(used));
     let launches = (started(&newcomer) - before).max(1) as f64;
 
-    let calm = Measure::of("one extra task, on an idle cluster", &calm);
+    let unloaded = Measure::of("one extra task, on an idle cluster", &unloaded);
     let what = format!(
         "{all} tasks on {agents} simulated agents, {EACH} per connection; each task runs for {run} and is replaced; one extra task is requested {samples} times; {options}, over TLS; peak memory is the member's"
     );
@@ -71,7 +71,7 @@ pub(super) fn main() -> Result<()> {
     report.measures = vec![
         Measure::of("one extra task, request to running", &busy)
             .p99_at_most(100.0)
-            .against(&calm),
+            .against(&unloaded),
     ];
     let one = |value: f64| Series::from_iter([value]);
     let each = took.as_secs_f64() * 1e3 / launches;
@@ -80,7 +80,7 @@ pub(super) fn main() -> Result<()> {
         Measure::of("time per task replacement", &one(each)),
         Measure::of_unit("kernel CPU time per replacement", "µs", &one(cost)),
     ];
-    report.reference = vec![calm];
+    report.reference = vec![unloaded];
     report.peak_memory = peak_memory(pid);
     let bars: Vec<Bar> = report.measures.iter().map(Bar::from).collect();
     let title = format!("churn: {all} tasks, {:.0} launches a second", 1e3 / each);

@@ -22,10 +22,10 @@ use serde_json::{Value, json};
 
 /// How long anything may take until this gives up.
 const PATIENCE: Duration = Duration::from_secs(120);
-/// After this long without a row, nothing is under way any more.
+/// After this long without a row, nothing is in progress.
 const QUIET: Duration = Duration::from_millis(400);
 const NAMESPACE: &str = "shop";
-/// What tells a task's generation in its specification.
+/// What marks a task's generation in its specification.
 const ROUND: &str = "/spec/run/env/ROUND";
 /// How many clients ask for previews.
 const REVIEWERS: usize = 10;
@@ -268,7 +268,7 @@ impl Bench {
         }
     }
 
-    /// Looks at batches until one is as wanted.
+    /// Reads batches until one satisfies a condition.
     fn wait(&self, what: &str, is_so: impl Fn(&Batch) -> bool) -> Result<()> {
         let begun = Instant::now();
         while begun.elapsed() < PATIENCE {

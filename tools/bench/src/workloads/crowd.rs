@@ -1,10 +1,10 @@
-//! `crowd`: 10,000 tasks on one agent: until all run, and until it is told of all of them again
-//! when it has started again.
+//! `crowd`: 10,000 tasks on one agent: the time until all run, and until it has received all of
+//! them again after a restart.
 //!
 //! One member as a process, over TLS, with its log on disk, and one simulated agent in this one.
-//! When the agent starts again it knows its tasks and nothing of what the kernel has said: it
-//! attaches, is given the whole list, and says of each task again that it runs. The reference, in
-//! the same run: the same with an agent that has no tasks.
+//! After its restart the agent knows its tasks and none of the kernel's messages: it attaches,
+//! receives the whole list, and reports each task as running again. The reference, in the same run:
+//! the same with an agent that has no tasks.
 
 use std::time::{Duration, Instant};
 
@@ -49,13 +49,13 @@ pub(super) fn main() -> Result<()> {
     let (mut lists, mut statuses) = (Series::default(), Series::default());
     for _ in 0..restarts {
         let mut listed = Duration::ZERO;
-        let told = cluster.wait_for(all, |cluster| {
+        let reported = cluster.wait_for(all, |cluster| {
             let begun = Instant::now();
             listed = restart(cluster)?;
             Ok(begun)
         })?;
         lists.push(listed);
-        statuses.push(told.took());
+        statuses.push(reported.took());
     }
     let used = cpu().saturating_sub(used);
 

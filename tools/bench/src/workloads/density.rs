@@ -70,7 +70,8 @@ fn run(options: Options, keepers: &[Keeper], seats: usize) -> Result<[Series; 3]
     let held = || memory_of(pid).context("the system does not say how much memory is held");
     let home = Namespace::default_namespace;
     for keeper in keepers {
-        let digest = (cluster.client.way()).store(&cluster.members, keeper.component.clone())?;
+        let digest =
+            (cluster.client.admin_client()).store(&cluster.members, keeper.component.clone())?;
         let spec = json!({"component": {"path": "keeper.wasm"}, "digest": digest});
         let framework = object("Framework", home(), &keeper.name, spec);
         cluster.client.accept(&address, &[framework])?;

@@ -1,12 +1,12 @@
 //! `fail-over`: three members serve 40,000 agents with 400,000 tasks of 200 seats, and the leader
 //! is killed; how long until a change is answered, a task is placed, and all agents are attached.
-//! Before that, nothing goes wrong for half an hour of full load, and nobody is to be elected.
+//! Before that, half an hour of full load without faults must cause no election.
 //!
 //! Three `kelson kernel` processes on loopback, over TLS, each with a log of its own on the same
-//! disk, and simulated agents in this process. Once the killed process is gone, a member that
-//! lives is asked for a task more of one seat; the request waits there for the next leader. A watch
-//! at the same member tells when the task is placed. The killed member comes back before the
-//! next round. The reference, in the same run: a change while everybody lives.
+//! disk, and simulated agents in this process. Once the killed process is gone, a surviving member
+//! is asked for one more task of one seat; the request waits there for the next leader. A watch at
+//! the same member reports when the task is placed. The killed member returns before the next
+//! round. The reference, in the same run: a change while all members are up.
 
 use std::time::Duration;
 
@@ -61,7 +61,10 @@ pub(super) fn main() -> Result<()> {
     let peak_memory = peak.max(peak_of(&cluster));
     let tally = cluster.tally();
 
-    let reference = Measure::of("a write through a follower, without failure", &found.calm);
+    let reference = Measure::of(
+        "a write through a follower, without failure",
+        &found.unloaded,
+    );
     let what = format!(
         "{MEMBERS} members as processes on loopback, {agents} simulated agents on {connections} connections, {tasks} tasks of {seats} seats; {seconds} s of full load, then the leader is killed {kills} times with SIGKILL; peak memory is of one member"
     );

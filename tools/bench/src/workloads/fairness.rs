@@ -1,9 +1,9 @@
 //! `fairness`: 554 namespaces that want three times their share, and one that wants everything.
 //!
 //! Tasks and agents are those of `mixed`; every second namespace weighs 2. One member as a process,
-//! over TLS, with its log on disk, and simulated agents in this one. All is asked for at once,
-//! and tasks stay: once nothing more fits, Jain's index says how even the dominant shares are by
-//! weight, and how long a namespace has waited for its first task is known as well.
+//! over TLS, with its log on disk, and simulated agents in this one. All tasks are requested
+//! together, and keep running. Once nothing more fits, Jain's index measures how even the weighted
+//! dominant shares are. The wait of each namespace for its first task is recorded too.
 
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
@@ -29,11 +29,11 @@ const AGENT: Amounts = [64_000, 488_000];
 const KINDS: [Amounts; 3] = [[70, 400], [100, 4000], [1000, 1000]];
 /// Tasks of a Service of the one that wants everything.
 const TASKS: u64 = 1000;
-/// Between two looks at what namespaces hold.
+/// The interval for polling the usage of namespaces.
 const LOOK: Duration = Duration::from_millis(50);
 /// After this long without a change nothing more fits.
 const QUIET: Duration = Duration::from_secs(5);
-/// The time for each task that is aimed at, in ms, as in `mixed`.
+/// The goal for the time per task, in ms, as in `mixed`.
 const GOAL: f64 = 0.051;
 
 pub(super) fn main() -> Result<()> {
@@ -68,8 +68,8 @@ pub(super) fn main() -> Result<()> {
     let (mut at, mut used) = (Instant::now(), Duration::ZERO);
     while at.elapsed() < QUIET {
         std::thread::sleep(LOOK);
-        let way = cluster.client.way();
-        let answer = way.ask(&address, "GET", "/v1/namespaces", "")?;
+        let admin_client = cluster.client.admin_client();
+        let answer = admin_client.ask(&address, "GET", "/v1/namespaces", "")?;
         let items = answer.get("items").cloned().unwrap_or_default();
         let mut now: Vec<NamespaceView> = serde_json::from_value(items)?;
         now.retain(|one| one.used != Resources::default());
@@ -113,8 +113,8 @@ pub(super) fn main() -> Result<()> {
     report.publish_times()
 }
 
-/// Whoever shares all that there is: first the one that wants everything, then so many others, of
-/// each kind and weight in turns.
+/// The tenants: first the one that wants everything, then this many others, alternating in kind and
+/// weight.
 fn tenants([cpus, memory]: Amounts, others: usize) -> Result<Vec<Tenant>> {
     let weights = others as u64 * 3 / 2 + 1;
     let kinds = KINDS.into_iter().cycle().zip([1, 2].into_iter().cycle());

@@ -2,12 +2,11 @@
 //!
 //! All in this process and on one thread, without log, agents or network: rounds are planned, the
 //! built-in scheduler takes its turns, each entry is written, read and applied as a member does it
-//! and its state is shown; then agents say of each task that it starts, and that it runs. After
-//! each entry the reconciler processes the changes, as it does in every cluster. What a client
-//! costs that watches all tasks is measured beside that: somebody has to ask for it. What counts is
-//! the time of a processor, so a busy machine spoils little. Connections and syncs come on top:
-//! `c1m` has them all. The reference, in the same run: the same with the scheduler compiled for
-//! this machine, without a sandbox.
+//! and its state is published; then agents report each task as starting, and as running. After each
+//! entry the reconciler processes the changes, as it does in every cluster. The cost of a client
+//! that watches all tasks is measured separately, since it is optional. Only processor time counts,
+//! so a busy host has little effect. Connections and syncs come on top: `c1m` includes them. The
+//! reference, in the same run: the same with the scheduler compiled natively, without a sandbox.
 
 use std::collections::BTreeMap;
 use std::hint::black_box;
@@ -30,16 +29,16 @@ use kelson_state::version::CLUSTER_VERSION;
 use kelson_state::{Entry, Reply, RowKey, State, apply_versioned, report};
 use serde_json::json;
 
-/// Agents whose words share an entry.
+/// The number of agents whose updates share an entry.
 const TOGETHER: usize = 1000;
-/// Between two looks, in cluster time.
+/// The interval between steps, in cluster time.
 const STEP: Millis = Millis(10);
-/// So often nothing may come of a look before this gives up.
+/// The maximum number of steps without progress.
 const PATIENCE: u32 = 1000;
 /// How long a call of the scheduler may take.
 const GUARD: Duration = Duration::from_secs(600);
 
-/// A part of the way.
+/// A stage between demand and running.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Stage {
     Round,
@@ -64,7 +63,7 @@ impl Stage {
         Self::Client,
     ];
 
-    /// What it is, and how many µs it may take for each task; none where it is no part of the way.
+    /// Its name, and its budget in µs per task; `None` for an optional stage.
     fn described(self) -> (&'static str, Option<f64>) {
         match self {
             Self::Round => ("offer generation and round bookkeeping", Some(2.0)),
@@ -99,7 +98,7 @@ impl Stages {
         self.taken.get(&stage).copied().unwrap_or_default()
     }
 
-    /// What all parts of the way have taken together.
+    /// The total time of the required stages.
     fn of_way(&self) -> Duration {
         let stages = Stage::ALL.into_iter();
         let of_way = stages.filter(|stage| stage.described().1.is_some());
@@ -116,10 +115,10 @@ struct Flow {
     scheduler: Turns,
     memory: RoundMemory,
     now: ClusterTime,
-    /// What everybody else sees.
+    /// The published state.
     shown: State,
-    /// Up to which entry the client has been told of tasks.
-    told: Index,
+    /// The entry up to which the client has received tasks.
+    client_index: Index,
     stages: Stages,
 }
 
@@ -202,7 +201,7 @@ impl Flow {
         Ok(Flow {
             now: crowd.state.time,
             shown: crowd.state.clone(),
-            told: crowd.state.index,
+            client_index: crowd.state.index,
             crowd,
             scheduler,
             memory: RoundMemory::unpaced(),
@@ -217,7 +216,7 @@ impl Flow {
             let last = self.crowd.state.last_task;
             let turns = self.round()?;
             let started = self.start(TaskId(last.0 + 1))?;
-            self.tell_client();
+            self.update_client();
             running += started;
             idle = if turns + started > 0 { 0 } else { idle + 1 };
             ensure!(idle < PATIENCE, "only {running} of {tasks} tasks run");
@@ -226,7 +225,7 @@ impl Flow {
         Ok(())
     }
 
-    /// Plans a round and makes its turns true; returns how many there were.
+    /// Plans a round and commits its turns; returns how many there were.
     fn round(&mut self) -> Result<usize> {
         let now = self.now;
         let round = self.stages.time(Stage::Round, || {
@@ -260,7 +259,7 @@ impl Flow {
         Ok(turns)
     }
 
-    /// Tells agents of the tasks from this one on, and has them start; returns how many there are.
+    /// Sends agents the tasks from this one on, and starts them; returns how many there are.
     fn start(&mut self, first: TaskId) -> Result<usize> {
         let state = &self.shown;
         self.stages.time(Stage::Dispatch, || {
@@ -273,7 +272,7 @@ impl Flow {
             by_agent.entry(task.agent()).or_default().push(task.id());
         }
         for (sequence, stands) in [(1, TaskState::Starting), (2, TaskState::Running)] {
-            let said = by_agent.iter().map(|(agent, tasks)| {
+            let reported = by_agent.iter().map(|(agent, tasks)| {
                 let statuses = tasks.iter().map(|task| status(*task, sequence, stands));
                 AgentCommand::Statuses(RecordStatuses {
                     agent: *agent,
@@ -281,8 +280,8 @@ impl Flow {
                     statuses: statuses.collect(),
                 })
             });
-            let said: Vec<AgentCommand> = said.collect();
-            for commands in said.chunks(TOGETHER) {
+            let reported: Vec<AgentCommand> = reported.collect();
+            for commands in reported.chunks(TOGETHER) {
                 let commands = commands.to_vec();
                 self.carry(
                     Command::AgentBatch(AgentBatch { commands }),
@@ -293,13 +292,13 @@ impl Flow {
         Ok(by_agent.values().map(Vec::len).sum())
     }
 
-    /// Makes the rows of all tasks that have changed since the client was told last. That is once
-    /// in a step and not after each entry: a watch rests after it has told much, and what has
-    /// changed several times by then comes once.
-    fn tell_client(&mut self) {
+    /// Builds the rows of all tasks that have changed since the client's last batch. That happens
+    /// once in a step and not after each entry: a watch pauses after a large batch, and coalesces
+    /// the changes meanwhile.
+    fn update_client(&mut self) {
         let state = &self.shown;
         self.stages.time(Stage::Client, || {
-            for key in state.changed_since(self.told).unwrap_or_default() {
+            for key in state.changed_since(self.client_index).unwrap_or_default() {
                 if let RowKey::Task(id) = key
                     && let Some(task) = state.tasks.get(id)
                 {
@@ -308,7 +307,7 @@ impl Flow {
                 }
             }
         });
-        self.told = state.index;
+        self.client_index = state.index;
     }
 
     /// Has a command written as an entry, read, applied and shown, as a member does it.

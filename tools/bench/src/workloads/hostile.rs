@@ -1,6 +1,6 @@
-//! `hostile`: somebody wants one task more in a cluster of good neighbours, and then once more when
-//! schedulers have come that misbehave: one loops, one takes memory without end, one asks for a
-//! hundred thousand operations in each turn, and one takes whatever it is offered.
+//! `hostile`: a client requests one more task among well-behaved schedulers, and then again among
+//! misbehaving ones: one loops, one allocates without end, one requests a hundred thousand
+//! operations in each turn, and one takes whatever it is offered.
 //!
 //! One member as a process, over TLS, with its log on disk, and simulated agents in this one.
 //! The neighbours are namespaces with a Service each, whose tasks end after a while and are
@@ -69,7 +69,10 @@ pub(super) fn main() -> Result<()> {
     let address = cluster.address()?;
     let mut frameworks = Vec::new();
     for (name, component) in components {
-        let digest = cluster.client.way().store(&cluster.members, component)?;
+        let digest = cluster
+            .client
+            .admin_client()
+            .store(&cluster.members, component)?;
         let spec = json!({"component": {"path": format!("{name}.wasm")}, "digest": digest});
         frameworks.push(object("Framework", PLACE, name, spec)?);
     }
@@ -86,11 +89,14 @@ pub(super) fn main() -> Result<()> {
     // By then their ends are spread.
     std::thread::sleep(options.pick(Duration::from_secs(60), Duration::from_secs(3)));
 
-    let calm = newcomer.take(samples)?;
+    let unloaded = newcomer.take(samples)?;
     newcomer.cluster.client.accept(&address, &objects)?;
     let beside = newcomer.take(samples)?;
 
-    let calm = Measure::of("one extra task, with only well-behaved schedulers", &calm);
+    let unloaded = Measure::of(
+        "one extra task, with only well-behaved schedulers",
+        &unloaded,
+    );
     let what = format!(
         "one extra task is requested {samples} times alongside {seats} namespaces of {tasks} tasks on {agents} simulated agents ({EACH} per connection), each of which runs for {run} and is replaced, then again after adding {} misbehaving schedulers; {options}, over TLS; peak memory is the member's",
         HOSTILE.len()
@@ -98,14 +104,14 @@ pub(super) fn main() -> Result<()> {
     let mut report = Report::new("hostile", what, options);
     report.measures = vec![
         Measure::of("one extra task, request to running", &beside)
-            .p99_at_most(1.1 * calm.p99)
-            .against(&calm),
+            .p99_at_most(1.1 * unloaded.p99)
+            .against(&unloaded),
     ];
     report.breakdown = vec![Measure::of(
         "duration of a misbehaving turn in isolation",
         &turns,
     )];
-    report.reference = vec![calm];
+    report.reference = vec![unloaded];
     report.peak_memory = peak_memory(newcomer.cluster.pid()?);
     report.note("a scheduler whose turns are aborted is retried with backoff, up to one minute");
     let all = report.measures.iter().chain(&report.reference);

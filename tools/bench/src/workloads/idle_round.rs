@@ -1,12 +1,12 @@
-//! `idle-round`: 10,000 agents and 1,000 seats, and nobody wants anything: what it costs the kernel
-//! to find that out whenever something else changes.
+//! `idle-round`: 10,000 agents and 1,000 seats without demand: what a round costs the kernel after
+//! each unrelated change.
 //!
 //! One member as a process, over TLS, and simulated agents in this one. Each seat has a Service
 //! without tasks. Then a namespace that has none is changed, again and again, one change after the
 //! other; the member itself measures how long its rounds are planned.
 //!
-//! Then as many seats want room on as many agents, are offered it, and leave it all: that is on
-//! virtual time, in this process, with schedulers that cost nothing.
+//! Then as many seats demand capacity on as many agents, are offered it, and decline it all. That
+//! runs on virtual time, in this process, with schedulers that cost nothing.
 
 use std::sync::Arc;
 
@@ -39,7 +39,7 @@ pub(super) fn main() -> Result<()> {
     });
     let objects: Vec<DesiredObject> = objects.collect::<Result<_>>()?;
     cluster.client.accept(&address, &objects)?;
-    cluster.client.way().rest(&address)?;
+    cluster.client.admin_client().rest(&address)?;
     let idle = Idle::take(&mut cluster, changes)?;
 
     let (declined, turns) = decline(agents, seats, options.pick(50, 10))?;
@@ -58,8 +58,8 @@ pub(super) fn main() -> Result<()> {
     report.publish_times()
 }
 
-/// Lets each seat want its share of the agents, whole ones, and leave what it is offered, again and
-/// again: how long each round takes with its turns, and how many those are on average.
+/// Lets each seat demand its share of whole agents and decline its offers, repeatedly. Returns how
+/// long each round takes with its turns, and their average number.
 fn decline(agents: usize, seats: usize, rounds: usize) -> Result<(Series, f64)> {
     let count = u32::try_from(agents.div_ceil(seats.max(1)))?;
     let mut cluster = kelson_simulator::Cluster::new(Arc::new(Picky { count }));
@@ -74,7 +74,7 @@ fn decline(agents: usize, seats: usize, rounds: usize) -> Result<(Series, f64)> 
     });
     let objects: Vec<DesiredObject> = objects.collect::<Result<_>>()?;
     cluster.accept(objects, Vec::new())?;
-    // In this one they say what they want.
+    // In this one they declare their demand.
     cluster.quick_round();
     let mut turns = 0;
     let series = Series::take(rounds, |_| {
@@ -86,14 +86,14 @@ fn decline(agents: usize, seats: usize, rounds: usize) -> Result<(Series, f64)> 
     Ok((series, turns as f64 / rounds as f64))
 }
 
-/// A scheduler without a sandbox, which wants room for so many tasks of each workload and never
-/// takes any.
+/// A scheduler without a sandbox, which demands this many tasks of each workload and declines every
+/// offer.
 struct Picky {
     count: u32,
 }
 
 impl Picky {
-    fn wish(&self, row: &WorkloadRow) -> Demand {
+    fn demand_of(&self, row: &WorkloadRow) -> Demand {
         Demand {
             key: row.id.0,
             workload: row.id,
@@ -133,7 +133,7 @@ impl SchedulerHost for Picky {
 
     fn turn(&self, request: &TurnRequest) -> Result<TurnOutcome, TurnError> {
         let rows = request.changed.workloads.iter();
-        let demand: Vec<Demand> = rows.map(|row| self.wish(row)).collect();
+        let demand: Vec<Demand> = rows.map(|row| self.demand_of(row)).collect();
         Ok(TurnOutcome {
             demand: (!demand.is_empty()).then_some(demand),
             ..TurnOutcome::default()

@@ -49,9 +49,9 @@ pub(super) fn main() -> Result<()> {
     let launched = begun.elapsed();
     let begun = Instant::now();
     for (sequence, state) in [(1, TaskState::Starting), (2, TaskState::Running)] {
-        say(&mut crowd, tasks, 1, sequence, state, &mut shown)?;
+        report_states(&mut crowd, tasks, 1, sequence, state, &mut shown)?;
     }
-    let said = begun.elapsed();
+    let elapsed = begun.elapsed();
     let running = per_task("a running task")?;
 
     // As a new leader: everything is news to a seat that has no instance yet.
@@ -73,7 +73,7 @@ pub(super) fn main() -> Result<()> {
     let with_guest = per_task("the same with the scheduler's instance")?;
 
     let snapshot = crowd.state.clone();
-    say(&mut crowd, tasks, 10, 3, TaskState::Running, &mut shown)?;
+    report_states(&mut crowd, tasks, 10, 3, TaskState::Running, &mut shown)?;
     let beside = per_task("the same while a snapshot is written and a tenth changes")?;
     let begun = Instant::now();
     drop(snapshot);
@@ -95,7 +95,7 @@ pub(super) fn main() -> Result<()> {
     let mut each = Series::default();
     each.push(launched / u32::try_from(tasks)?);
     let mut status = Series::default();
-    status.push(said / u32::try_from(2 * tasks)?);
+    status.push(elapsed / u32::try_from(2 * tasks)?);
     let mut report = Report::new("memory", what, options);
     let mut most = Series::default();
     let peak = peak_memory(std::process::id()).context("no peak")?;
@@ -129,8 +129,8 @@ fn held() -> Result<u64> {
     memory().context("the system does not say how much memory is held")
 }
 
-/// Every `step`th task is told of.
-fn say(
+/// Every `step`th task gets an update.
+fn report_states(
     crowd: &mut Crowd,
     tasks: u64,
     step: u64,
@@ -141,12 +141,12 @@ fn say(
     for first in (1..=tasks).step_by(usize::try_from(AT_A_TIME)?) {
         let ids = first..=tasks.min(first + AT_A_TIME - 1);
         let ids = ids.filter(|id| id % step == 0).map(TaskId);
-        crowd.say(ids, sequence, state, |state| shown.publish(state))?;
+        crowd.report_states(ids, sequence, state, |state| shown.publish(state))?;
     }
     Ok(())
 }
 
-/// The state that everybody else reads.
+/// The published state.
 #[derive(Default)]
 struct Shown {
     state: State,

@@ -44,7 +44,7 @@ pub(super) fn main() -> Result<()> {
     containers::isolate_process()?;
     let folder = tempfile::tempdir()?;
     let mut members = Members::raise_in(tempfile::tempdir_in(options.scratch()?)?, 1)?;
-    // Its one CPU has room for the backend alone.
+    // Its one CPU fits only the backend.
     let flags = format!(
         "--cpus 1 --resource real=1 --dns 127.0.0.1:{DNS} --dns-upstream none --ingress {INGRESS}"
     );

@@ -1,9 +1,9 @@
 //! `objects`: command latency and memory of a kernel with 10,000 Services.
 //!
-//! A real `kelson dev`, asked by the command line as people do. All Services but one have
-//! `instances: 0`. While the first revision is still being worked through, a plan is made, as
-//! somebody who has just committed does; then one Service is set to 1, and must come to run. The
-//! reference, in the same run: the same program started to do nothing (`kelson version`).
+//! A real `kelson dev`, driven through the CLI. All Services but one have `instances: 0`. While the
+//! first revision is still being applied, a plan is made, as a user would after a commit; then one
+//! Service is scaled to 1, and must run. The reference, in the same run: the same binary started to
+//! do nothing (`kelson version`).
 
 use std::time::{Duration, Instant};
 

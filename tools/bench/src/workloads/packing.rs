@@ -1,10 +1,11 @@
-//! `packing`: the tasks of a production trace come one by one to machines with gpus, until they
-//! have asked for 130 % of them. How much of the gpus do they hold in the end?
+//! `packing`: the tasks of a production trace arrive one by one at nodes with GPUs, until they have
+//! requested 130 % of them. What share of the GPUs is allocated in the end?
 //!
-//! The cluster is on virtual time, without log and agents: kernel, treaty and sandbox are real, and
-//! the scheduler is the component `examples/schedulers/pack`. It is told nothing of the trace. Each
-//! task is placed or given up before the next one comes, and none is moved. The references are
-//! published rules, which see the same tasks in the same order (`packers.rs`).
+//! The cluster is on virtual time, without log and agents: the kernel, the scheduler API and the
+//! sandbox are real, and the scheduler is the component `examples/schedulers/pack`. It knows
+//! nothing of the trace. Each task is placed or dropped before the next one arrives, and none is
+//! moved. The references are published policies, which see the same tasks in the same order
+//! (`packers.rs`).
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
@@ -112,19 +113,19 @@ fn place(trace: &OpenB, seed: u64, tasks: &[GpuTask], component: &[u8]) -> Resul
         cluster.attach_with(&format!("m{number}"), has, gpus)?;
     }
     let begun = Instant::now();
-    let (mut held, mut given_up) = (0, Vec::new());
+    let (mut held, mut deleted) = (0, Vec::new());
     for (number, task) in tasks.iter().enumerate() {
         let before = cluster.state.last_task;
         let training = training(number, *task)?;
         let key = training.key.clone();
-        cluster.accept(vec![training], std::mem::take(&mut given_up))?;
-        // In one round the scheduler says what it wants, in the next it chooses.
+        cluster.accept(vec![training], std::mem::take(&mut deleted))?;
+        // In one round the scheduler declares its demand, and in the next it chooses.
         cluster.quick_round();
         cluster.quick_round();
         if cluster.state.last_task > before {
             held += task.gpus;
         } else {
-            given_up.push(key);
+            deleted.push(key);
         }
         cluster.pass(Millis(100));
     }

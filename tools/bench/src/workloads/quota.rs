@@ -1,11 +1,10 @@
 //! `quota`: 3,000 agents, and 3,000 namespaces with a limit each, of which every sixth is large.
 //!
 //! One member as a process, over TLS, with its log on disk, and simulated agents in this one. In
-//! each namespace a Service wants twice as much as its limit allows, and the namespace around all
-//! of them allows nothing at first. Meanwhile something else changes, again and again: rounds in
-//! which everybody wants something and nobody may have it. Then that limit is taken away: one round
-//! gives all of them what they may have. The member itself measures how long its rounds are
-//! planned.
+//! each namespace a Service wants twice as much as its limit allows, and their common parent allows
+//! nothing at first. Meanwhile repeated unrelated changes cause rounds in which every seat has
+//! demand and none gets an offer. Then that limit is removed: one round gives all of them what
+//! their limits allow. The member itself measures how long its rounds are planned.
 
 use std::time::{Duration, Instant};
 
@@ -22,7 +21,7 @@ use serde_json::{Value, json};
 const EACH: usize = 20;
 /// The namespace around all others.
 const TEAMS: &str = "teams";
-/// Whoever waits for longer than this says so, and nothing more after that.
+/// A seat that waits longer than this reports it once.
 const MOMENT: Duration = Duration::from_secs(3);
 /// How long the first task may take until it runs.
 const PATIENCE: Duration = Duration::from_secs(60);

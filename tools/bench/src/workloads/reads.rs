@@ -1,10 +1,10 @@
 //! `reads`: how many reads a second three members answer, by how fresh each has to be.
 //!
 //! Three `kelson kernel` processes on loopback, over TLS. 100 clients, each with a connection of
-//! its own, repeatedly fetch one object, all from the leader or all from a follower:
-//! linearizable, which a majority confirms; by the lease of the leader, which trusts clocks (a
-//! follower asks a majority then, too); and stale, which asks nobody. All of these in turns. The
-//! reference is what is stale, at the same member.
+//! its own, repeatedly fetch one object, all from the leader or all from a follower: linearizable,
+//! which a majority confirms; by the lease of the leader, which trusts clocks (a follower asks a
+//! majority then, too); and stale, which is local. The modes alternate. The reference is the stale
+//! read at the same member.
 
 use std::time::Duration;
 
@@ -20,7 +20,7 @@ const MEMBERS: usize = 3;
 const CLIENTS: usize = 100;
 /// What they fetch.
 const OBJECT: &str = "/v1/object?kind=Service&namespace=default&name=web";
-/// How fresh it is to be, and what the query says then.
+/// Each consistency level, and its query.
 const FRESHNESS: [(&str, &str); 3] = [
     ("stale", "&stale=true"),
     ("by lease", "&lease=true"),
@@ -61,7 +61,11 @@ pub(super) fn main() -> Result<()> {
     }
     for _ in 0..runs {
         for (_, address, query, found) in &mut all {
-            let reader = |_| client.way().reader(address, &format!("{OBJECT}{query}"));
+            let reader = |_| {
+                client
+                    .admin_client()
+                    .reader(address, &format!("{OBJECT}{query}"))
+            };
             let readers = (0..CLIENTS).map(reader).collect::<Result<Vec<Reader>>>()?;
             found.take(&Load::put_on(&runtime, readers, span, &pids)?);
         }

@@ -10,8 +10,8 @@
 use std::time::{Duration, Instant};
 
 use crate::{
-    Bar, Fleet, Histogram, Measure, Options, Plot, Report, Series, Way, cpu_time_of, memory_of,
-    peak_memory,
+    AdminClient, Bar, Fleet, Histogram, Measure, Options, Plot, Report, Series, cpu_time_of,
+    memory_of, peak_memory,
 };
 use anyhow::Result;
 use kelson_load_generator::Plan;
@@ -20,7 +20,7 @@ use serde_json::json;
 
 /// How many members there are.
 const MEMBERS: usize = 3;
-/// How long everybody is left in peace while it is measured what that costs.
+/// How long the idle cost is measured.
 const PEACE: Duration = Duration::from_secs(15);
 
 /// What came of one fleet.
@@ -96,7 +96,7 @@ fn run(options: Options, plan: Plan, rounds: usize) -> Result<Found> {
     let (all_agents, each) = (plan.agents, plan.each);
     let folder = tempfile::tempdir_in(options.scratch()?)?;
     let mut members = Members::raise_in(folder, MEMBERS)?;
-    let way = Way::new(&members)?;
+    let admin_client = AdminClient::new(&members)?;
     let held = |members: &Members| pids(members).into_iter().filter_map(memory_of).sum::<u64>();
     let empty = held(&members);
 
@@ -128,14 +128,14 @@ fn run(options: Options, plan: Plan, rounds: usize) -> Result<Found> {
             (used.as_secs_f64() / took.as_secs_f64() * 1e4).round() / 1e2
         });
     let shares: Vec<f64> = shares.collect();
-    let dials = Series::take(50, |_| way.dial(members.address(leader)?))?;
+    let dials = Series::take(50, |_| admin_client.dial(members.address(leader)?))?;
 
     let (mut kills, mut agents) = (Series::default(), Series::default());
     let (mut entries, mut moved) = (Vec::new(), Vec::new());
     for _ in 0..rounds {
         let leader = fleet.rest(&members)?;
         let other = members.address((leader + 1) % MEMBERS)?.to_owned();
-        let index = way.applied(&other)?;
+        let index = admin_client.applied(&other)?;
         let killed = Instant::now();
         members.kill(leader)?;
         fleet.settle(killed)?;
@@ -149,7 +149,7 @@ fn run(options: Options, plan: Plan, rounds: usize) -> Result<Found> {
         );
         moved.push(back.len());
         back.into_iter().for_each(|after| agents.push(after));
-        entries.push(way.applied(&other)? - index);
+        entries.push(admin_client.applied(&other)? - index);
         members.run(leader)?;
     }
     let tally = fleet.board().tally(begun);

@@ -322,7 +322,7 @@ impl Bench {
         Ok(warm)
     }
 
-    /// Looks for drift where one object was changed by hand.
+    /// Scans for drift when one object was changed manually.
     fn scan(
         &self,
         desired: &DesiredState,
@@ -340,7 +340,7 @@ impl Bench {
             *instances = json!(9);
         }
         live.spec = spec.into();
-        let by_hand = Observed::unit(key.clone(), live.clone());
+        let manual = Observed::unit(key.clone(), live.clone());
         observed.insert(key, live);
         let (found, wall, cpu) = timed(|| {
             scan(ScanInput {
@@ -349,7 +349,7 @@ impl Bench {
                 manifests: Some(&desired.loaded),
                 kinds: None,
                 observed: &observed,
-                manually_changed: &by_hand,
+                manually_changed: &manual,
                 tasks: &[],
                 agents: &[],
                 ledger: &[],
@@ -382,19 +382,19 @@ impl Bench {
 }
 
 /// What a kernel has once an object is accepted, and does well.
-fn accepted(wish: &DesiredObject) -> ObservedObject {
+fn accepted(desired: &DesiredObject) -> ObservedObject {
     ObservedObject {
-        key: wish.key.clone(),
-        labels: wish.labels.clone(),
-        lifecycle: wish.lifecycle.clone(),
-        // A row has a text of its own.
-        spec: wish.spec.value().into(),
+        key: desired.key.clone(),
+        labels: desired.labels.clone(),
+        lifecycle: desired.lifecycle.clone(),
+        // Each row has its own string.
+        spec: desired.spec.value().into(),
         generation: 1,
-        origin: Some(wish.origin.clone()),
+        origin: Some(desired.origin.clone()),
         revision: None,
         source: Some(SOURCE.to_owned()),
         by_hand: None,
-        written: wish.written.clone(),
+        written: desired.written.clone(),
         changed_by: Some(Principal::new("reconciler", "git")),
         quarantined: false,
         is_word_unknown: false,
@@ -419,8 +419,8 @@ fn import(repo: &Path, files: impl Iterator<Item = (String, String)>) -> Result<
         git
     };
     let ask = |arguments: &[&str]| -> Result<String> {
-        let said = git(arguments).output()?.stdout;
-        Ok(String::from_utf8(said)?.trim().to_owned())
+        let output = git(arguments).output()?.stdout;
+        Ok(String::from_utf8(output)?.trim().to_owned())
     };
     let newest = || ask(&["rev-parse", "--quiet", "--verify", "HEAD"]);
     let mut stream = BufWriter::new(tempfile::tempfile()?);

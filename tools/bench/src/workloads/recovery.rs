@@ -1,17 +1,17 @@
 //! `recovery`: how long a member with a million tasks takes from its start until it has answered a
 //! change.
 //!
-//! The state is made by applying commands, laid into a data directory as a snapshot, and a member
-//! is started on it and ended again: a real log, a real disk, and nobody who schedules. Then
-//! changes are written behind the snapshot, and the same is done with them. The reference, in the
-//! same run: all files of the directory, read.
+//! The state is built by applying commands and written to a data directory as a snapshot, and a
+//! member is started on it and stopped again: a real log, a real disk, and no scheduler. Then
+//! changes are written after the snapshot, and the same is done with them. The reference, in the
+//! same run: reading all files of the directory.
 
 use std::path::Path;
 use std::time::Instant;
 
 use crate::{
-    Bar, Insider, Measure, Options, Plot, Report, Series, lay_crowd, peak_memory, start_alone,
-    timed,
+    Bar, Insider, Measure, Options, Plot, Report, Series, peak_memory, start_alone, timed,
+    write_crowd,
 };
 use anyhow::{Context, Result};
 use serde_json::json;
@@ -28,7 +28,7 @@ pub(super) async fn main() -> Result<()> {
         ("starts", 5, 2),
     ])?;
     let folder = tempfile::tempdir_in(options.scratch()?)?;
-    lay_crowd(folder.path(), u64::try_from(tasks)?)?;
+    write_crowd(folder.path(), u64::try_from(tasks)?)?;
 
     let mut of_snapshot = Found::default();
     for round in 0..starts {

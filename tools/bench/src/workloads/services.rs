@@ -44,7 +44,10 @@ pub(super) fn main() -> Result<()> {
     let address = cluster.address()?;
     wait_for("the first commit is known", PATIENCE, || {
         let path = "/v1/status?namespace=nowhere";
-        let status = cluster.client.way().ask(&address, "GET", path, "")?;
+        let status = cluster
+            .client
+            .admin_client()
+            .ask(&address, "GET", path, "")?;
         let observed = status.pointer("/source/observed");
         Ok(if observed.is_some_and(|observed| *observed == first) {
             Look::Found(())

@@ -1,15 +1,15 @@
 //! `snapshot`: how long a member with a million tasks is held up by its own snapshot.
 //!
-//! The state is made by applying commands, laid into a data directory, and a member is started on
-//! it: a real log, a real disk, and nobody who leads or schedules. Small changes are asked for
-//! without a break, first in peace, then while snapshots are written. What a snapshot holds up is
-//! seen by the changes that come then.
+//! The state is built by applying commands and written to a data directory, and a member is started
+//! on it: a real log, a real disk, and no leader loops or scheduler. Small changes are submitted
+//! continuously, first without snapshots, then while snapshots are written. Their latency shows
+//! what a snapshot delays.
 
 use std::time::{Duration, Instant};
 
 use crate::{
-    Bar, Histogram, Insider, Measure, Options, Plot, Report, Series, lay_crowd, peak_memory,
-    start_alone,
+    Bar, Histogram, Insider, Measure, Options, Plot, Report, Series, peak_memory, start_alone,
+    write_crowd,
 };
 use anyhow::{Context, Result};
 
@@ -24,17 +24,17 @@ pub(super) async fn main() -> Result<()> {
     let tasks: u64 = options.pick(1_000_000, 50_000);
     let snapshots = options.pick(5, 2);
     let folder = tempfile::tempdir_in(options.scratch()?)?;
-    lay_crowd(folder.path(), tasks)?;
+    write_crowd(folder.path(), tasks)?;
     let begun = Instant::now();
     let kernel = start_alone(folder.path()).await?;
     let mut started = Series::default();
     started.push(begun.elapsed());
 
     let mut client = Insider::new(&kernel, "bench".to_owned());
-    let (mut calm, mut held) = (Series::default(), Series::default());
+    let (mut unloaded, mut held) = (Series::default(), Series::default());
     let begun = Instant::now();
     while begun.elapsed() < PEACE {
-        calm.push(client.change().await?);
+        unloaded.push(client.change().await?);
     }
     let mut written = Series::default();
     for _ in 0..snapshots {
@@ -56,7 +56,7 @@ pub(super) async fn main() -> Result<()> {
     let what = format!(
         "a member with {tasks} tasks of 1,000 workloads on 5,000 agents, alone, with a log on disk; one client repeatedly sets a namespace's weight while {snapshots} snapshots are written"
     );
-    let reference = Measure::of("a change, without a snapshot", &calm);
+    let reference = Measure::of("a change, without a snapshot", &unloaded);
     let mut report = Report::new("snapshot", what, options);
     report.measures =
         vec![Measure::of("a change while a snapshot is written", &held).against(&reference)];

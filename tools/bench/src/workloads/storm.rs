@@ -1,10 +1,10 @@
-//! `storm`: agents are full of tasks that only take what is left over, and as many that matter more
-//! come at once: all of the first have to give way.
+//! `storm`: agents are full of best-effort tasks, and as many tasks of a higher priority arrive
+//! together: all of the first are preempted.
 //!
 //! One member as a process, over TLS, with its log on disk, and simulated agents in this one. A
-//! watch there tells when each task has been given notice; it has 10 s then, and its agent says
-//! when it has ended. The clock starts when the acceptance of the revision is asked for that wants
-//! the others. The reference, in the same run: the first ones, which found all agents empty.
+//! watch there reports when each task has been given notice; it then has 10 s, and its agent
+//! reports when it has stopped. The clock starts when the revision with the new tasks is submitted.
+//! The reference, in the same run: the first tasks, which found all agents empty.
 
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
@@ -24,7 +24,7 @@ const EACH: usize = 20;
 const ON_AN_AGENT: usize = 8;
 /// Tasks of one Service.
 const TASKS: usize = 1000;
-/// How long nothing may come of it before this gives up.
+/// The timeout for a lack of progress.
 const PATIENCE: Duration = Duration::from_secs(120);
 
 pub(super) fn main() -> Result<()> {
@@ -43,15 +43,15 @@ pub(super) fn main() -> Result<()> {
     let urgent = services("shop", tasks, 0)?;
     let stopped = |cluster: &Cluster| cluster.fleet.board().tally(Instant::now()).stopped;
     let before = stopped(&cluster);
-    let (mut told, mut ended) = (Duration::ZERO, Duration::ZERO);
+    let (mut reported, mut ended) = (Duration::ZERO, Duration::ZERO);
     let placed = cluster.wait_for(all, |cluster| {
         let since = cluster.client.accept(&address, &urgent)?;
         let mut leaving: BTreeSet<String> = BTreeSet::new();
         while leaving.len() < tasks {
             let batch = watch.next(PATIENCE)?;
-            let rows = batch.rows_of("task").filter(|task| gives_way(task));
+            let rows = batch.rows_of("task").filter(|task| has_notice(task));
             leaving.extend(rows.filter_map(|task| Some(task.get("id")?.as_str()?.to_owned())));
-            told = batch.at.saturating_duration_since(since);
+            reported = batch.at.saturating_duration_since(since);
         }
         wait_for("all of them have ended", PATIENCE, || {
             let count = stopped(cluster) - before;
@@ -77,7 +77,7 @@ pub(super) fn main() -> Result<()> {
     let mut report = Report::new("storm", what, options);
     let again = placed.took().saturating_sub(ended);
     report.measures = vec![
-        once("until all preemption notices are issued", told).p50_at_most(2000.0),
+        once("until all preemption notices are issued", reported).p50_at_most(2000.0),
         once("from the last exit until all preempting tasks run", again)
             .p50_at_most(5000.0)
             .against(&reference),
@@ -110,8 +110,8 @@ fn services(namespace: &str, tasks: usize, priority: i32) -> Result<Vec<DesiredO
     services.collect()
 }
 
-/// Whether a task has been given notice, as its row says.
-fn gives_way(task: &Value) -> bool {
+/// Whether the row of a task shows a preemption notice.
+fn has_notice(task: &Value) -> bool {
     let message = task.get("message").and_then(Value::as_str);
     let reason = task.pointer("/stop/reason").and_then(Value::as_str);
     message.is_some_and(|message| message.starts_with("is preempted"))

@@ -23,7 +23,7 @@ pub(super) fn main() -> Result<()> {
     containers::isolate_process()?;
     let hosts = <[LanHost; 4]>::try_from(LanHost::create(4)?);
     let [one, two, left, right] = hosts.ok().context("too few hosts")?;
-    let by_hand = [configure(left, 1, right, 2)?, configure(right, 2, left, 1)?];
+    let manual = [configure(left, 1, right, 2)?, configure(right, 2, left, 1)?];
     let cluster = LanCluster::start(&[one, two])?;
     let image = ImageBuilder::busybox()?
         .push(&cluster.registry, "web:1")?
@@ -50,7 +50,7 @@ pub(super) fn main() -> Result<()> {
     let what = format!("one TCP stream between two hosts; {runs} alternating runs; {rules} rules");
     let mut report = Report::new("task-network", what, options);
     let mut compare = |name: &str| {
-        let ([from, to], [mut ours, mut theirs]) = (&by_hand, <[Series; 2]>::default());
+        let ([from, to], [mut ours, mut theirs]) = (&manual, <[Series; 2]>::default());
         for _ in 0..runs {
             ours.push_value(throughput(
                 &client.network,

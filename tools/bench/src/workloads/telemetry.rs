@@ -226,7 +226,7 @@ fn memory(report: &mut Report, members: &Members, client: &mut Client, tasks: us
                     Instant::now(),
                 );
                 let day: MetricsHistory =
-                    serde_json::from_value(client.way().ask(address, "GET", &path, "")?)?;
+                    serde_json::from_value(client.admin_client().ask(address, "GET", &path, "")?)?;
                 times.push(begun.elapsed());
                 let measured = day.total.tasks.iter().flatten().count() as u64;
                 ensure!(

@@ -119,7 +119,7 @@ fn browser_measures(samples: Samples) -> Vec<Measure> {
 
 /// How long tabs wait between refreshes, which grows with the cluster.
 fn refresh_period(cluster: &Cluster) -> Result<Duration> {
-    let (api, address) = (cluster.client.way(), cluster.address()?);
+    let (api, address) = (cluster.client.admin_client(), cluster.address()?);
     let cursor = api.ask(&address, "GET", "/v1/changes", "")?;
     let pause = cursor.get("pauseMs").and_then(serde_json::Value::as_u64);
     pause.map(Duration::from_millis).context("no pauseMs")

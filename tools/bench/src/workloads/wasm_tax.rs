@@ -1,9 +1,8 @@
 //! `wasm-tax`: what the sandbox adds to `basic`, end to end, and to the turns alone.
 //!
 //! A member with its log on disk and simulated agents, all in this process and over loopback
-//! without TLS. The built-in scheduler takes its turns as a component, or compiled for this
-//! machine, which is the reference. Each run has a new cluster; runs come in pairs, in which each
-//! of the two is the first in turn.
+//! without TLS. The built-in scheduler takes its turns as a component, or compiled natively, which
+//! is the reference. Each run has a new cluster; runs come in pairs, in alternating order.
 
 use std::future::pending;
 use std::sync::Arc;
@@ -45,7 +44,7 @@ struct Host {
     native: Option<Sender<(TurnRequest, Sender<Taken>)>>,
     /// The processor time of all turns.
     turns: Mutex<Duration>,
-    /// Whether a turn was void: the two do not do the same then.
+    /// Whether a turn aborted, in which case the two are not comparable.
     is_spoilt: AtomicBool,
 }
 

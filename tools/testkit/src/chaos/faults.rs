@@ -1,4 +1,4 @@
-//! What can go wrong, how it is done and how it ends.
+//! The faults, and how each is injected and repaired.
 
 use std::fs::{self, File};
 use std::io::Write;
@@ -8,16 +8,16 @@ use anyhow::{Context, Result};
 use serde_json::json;
 
 use super::dice::Dice;
-use super::machines::{FULL, Machines, Sort};
-use super::wires::Wire;
+use super::links::LinkState;
+use super::nodes::{FULL, NodeKind, Nodes};
 use crate::deadline::{Look, wait_for};
 use crate::processes::Signal;
 
-/// How long it may take until it is sure what has come of it.
+/// The timeout until the outcome of a change is known.
 const SURE: Duration = Duration::from_secs(60);
 
-/// By how many hours a clock may jump: two that are wrong the other way round are less than the day
-/// apart that certificates allow.
+/// By how many hours a clock may jump: two opposite jumps stay within the day of skew that
+/// certificates allow.
 const JUMP: u64 = 11;
 
 /// A kind of fault.
@@ -27,31 +27,31 @@ pub(super) enum Fault {
     MemberStopped,
     AgentKilled,
     AgentStopped,
-    /// The leader ends at a named place.
+    /// The leader crashes at a fail-point.
     LeaderStruck,
-    /// Each member ends that comes to a place within a long while: for places that a leader seldom
-    /// passes. It is not in the deck.
+    /// Each member crashes that reaches a fail-point within a long period, for fail-points that a
+    /// leader seldom passes. It is not in the deck.
     MembersStruck,
-    /// Nothing gets to a member, or away from it.
+    /// A member is partitioned in both directions.
     MemberCutOff,
     /// The same with the leader.
     LeaderCutOff,
-    /// What the leader says arrives, and what it is answered does not; or the other way round.
+    /// The leader is partitioned in one direction.
     LeaderHalfCutOff,
     AgentsCutOff,
     WiresSlow,
     WiresLossy,
     DiskFull,
-    /// The leader's disk takes its time.
+    /// The leader's disk is slow.
     DiskSlow,
-    /// A member is removed, and a new one comes in its place.
+    /// A member is removed, and a new one replaces it.
     MemberReplaced,
     LeaderHandsOver,
-    /// The clock of a machine jumps by hours, and later back.
+    /// The clock of a node jumps by hours, and later back.
     ClockJumps,
 }
 
-/// One of each, and the leader struck at some places: all of them happen before one happens again.
+/// One of each, and several leader crashes: all of them happen before one repeats.
 pub(super) const DECK: [Fault; 19] = [
     Fault::MemberKilled,
     Fault::MemberStopped,
@@ -75,9 +75,9 @@ pub(super) const DECK: [Fault; 19] = [
 ];
 
 impl Fault {
-    /// Says why it cannot happen on these machines, where it cannot.
-    pub(super) fn objection(self, machines: &Machines) -> Option<&'static str> {
-        let members = machines.of(Sort::Member).len();
+    /// Why it cannot be injected on these nodes, if so.
+    pub(super) fn objection(self, nodes: &Nodes) -> Option<&'static str> {
+        let members = nodes.of(NodeKind::Member).len();
         if members < 3
             && matches!(
                 self,
@@ -89,7 +89,7 @@ impl Fault {
             )
         {
             Some("it takes three members")
-        } else if self == Self::DiskFull && !machines.has_disks() {
+        } else if self == Self::DiskFull && !nodes.has_disks() {
             Some("it takes disks that can be mounted")
         } else {
             None
@@ -99,16 +99,16 @@ impl Fault {
 
 /// What ends a fault.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) enum Cure {
+pub(super) enum Repair {
     Wake(u8),
-    Wires,
-    /// Room on the disk of a member.
-    Room(u8),
-    /// The orders that these have not carried out are taken back.
+    Links,
+    /// Frees space on the disk of a member.
+    FreeDisk(u8),
+    /// Withdraws the fail-point orders that these members have not carried out.
     Withdraw(Vec<u8>),
-    /// A new member comes where one was removed.
+    /// Adds a new member in place of a removed one.
     Renew(u8),
-    /// A clock is right again.
+    /// Resets a clock.
     SetClock(u8),
 }
 
@@ -116,36 +116,36 @@ pub(super) enum Cure {
 #[derive(Debug)]
 pub(super) struct Ongoing {
     pub(super) until: Instant,
-    pub(super) cure: Cure,
+    pub(super) repair: Repair,
 }
 
-/// What has been done, in words, and what will end it.
+/// The description of an injected fault, and its repair.
 pub(super) type Done = (String, Option<Ongoing>);
 
-fn lasting(dice: &mut Dice, from: u64, to: u64, cure: Cure) -> Option<Ongoing> {
+fn lasting(dice: &mut Dice, from: u64, to: u64, repair: Repair) -> Option<Ongoing> {
     let length = Duration::from_millis(from + dice.below(to - from));
     Some(Ongoing {
         until: Instant::now() + length,
-        cure,
+        repair,
     })
 }
 
-/// Lets something go wrong; `None` where there is nobody whom it could happen to. `point` names the
-/// place where members are struck.
+/// Injects a fault; `None` if it has no possible target. `point` names the fail-point at which
+/// members crash.
 pub(super) fn strike(
     fault: Fault,
     point: &str,
-    machines: &mut Machines,
+    nodes: &mut Nodes,
     ongoing: &mut Vec<Ongoing>,
     dice: &mut Dice,
 ) -> Result<Option<Done>> {
-    let running = |machines: &Machines, sort| {
-        let mut all = machines.of(sort);
-        all.retain(|machine| machines.units.get(machine).is_some_and(|unit| unit.runs()));
+    let running = |nodes: &Nodes, sort| {
+        let mut all = nodes.of(sort);
+        all.retain(|node| nodes.units.get(node).is_some_and(|unit| unit.runs()));
         all
     };
-    let members = running(machines, Sort::Member);
-    let agents = running(machines, Sort::Agent);
+    let members = running(nodes, NodeKind::Member);
+    let agents = running(nodes, NodeKind::Agent);
     let done = match fault {
         Fault::MemberKilled | Fault::AgentKilled => {
             let from = if fault == Fault::MemberKilled {
@@ -157,9 +157,9 @@ pub(super) fn strike(
                 return Ok(None);
             };
             let rest = Duration::from_millis(dice.below(5_000));
-            machines.unit(victim)?.kill(rest);
+            nodes.unit(victim)?.kill(rest);
             (
-                format!("kill -9 {}, for {rest:?}", machines.name(victim)),
+                format!("kill -9 {}, for {rest:?}", nodes.name(victim)),
                 None,
             )
         }
@@ -172,7 +172,7 @@ pub(super) fn strike(
             let Some(victim) = dice.one_of(&from) else {
                 return Ok(None);
             };
-            let _was_there = machines.unit(victim)?.signal(Signal::STOP);
+            let _was_there = nodes.unit(victim)?.signal(Signal::STOP);
             let (least, most) = match (dice.below(5), fault) {
                 // Until its tasks have been replaced.
                 (0, Fault::AgentStopped) => (25_000, 35_000),
@@ -180,32 +180,32 @@ pub(super) fn strike(
                 (0, _) | (1, Fault::AgentStopped) => (200, 13_000),
                 _ => (200, 3_000),
             };
-            let cure = lasting(dice, least, most, Cure::Wake(victim));
-            (format!("stop {}", machines.name(victim)), cure)
+            let repair = lasting(dice, least, most, Repair::Wake(victim));
+            (format!("stop {}", nodes.name(victim)), repair)
         }
         Fault::LeaderStruck | Fault::DiskSlow => {
-            let Some(leader) = machines.leader() else {
+            let Some(leader) = nodes.leader() else {
                 return Ok(None);
             };
             let order = match fault {
                 Fault::DiskSlow => format!("before-sync wait {}", 200 + dice.below(1_500)),
                 _ => format!("{point} kill"),
             };
-            let path = machines.unit(leader)?.faults().join("order");
+            let path = nodes.unit(leader)?.faults().join("order");
             fs::write(path, &order)?;
-            let cure = lasting(dice, 3_000, 5_000, Cure::Withdraw(vec![leader]));
+            let repair = lasting(dice, 3_000, 5_000, Repair::Withdraw(vec![leader]));
             (
-                format!("the leader {}: {order}", machines.name(leader)),
-                cure,
+                format!("the leader {}: {order}", nodes.name(leader)),
+                repair,
             )
         }
         Fault::MembersStruck => {
             let order = format!("{point} kill");
             for member in &members {
-                fs::write(machines.unit(*member)?.faults().join("order"), &order)?;
+                fs::write(nodes.unit(*member)?.faults().join("order"), &order)?;
             }
-            let cure = lasting(dice, 15_000, 25_000, Cure::Withdraw(members));
-            (format!("all members: {order}"), cure)
+            let repair = lasting(dice, 15_000, 25_000, Repair::Withdraw(members));
+            (format!("all members: {order}"), repair)
         }
         Fault::MemberCutOff
         | Fault::LeaderCutOff
@@ -214,54 +214,51 @@ pub(super) fn strike(
             let found = match fault {
                 Fault::MemberCutOff => dice.one_of(&members),
                 Fault::AgentsCutOff => dice.one_of(&agents),
-                _ => machines.leader(),
+                _ => nodes.leader(),
             };
             let Some(victim) = found else {
                 return Ok(None);
             };
             let ways = match fault {
-                Fault::LeaderHalfCutOff if dice.below(2) == 0 => [Wire::Held, Wire::Good],
-                Fault::LeaderHalfCutOff => [Wire::Good, Wire::Held],
-                _ => [Wire::Held; 2],
+                Fault::LeaderHalfCutOff if dice.below(2) == 0 => [LinkState::Held, LinkState::Good],
+                Fault::LeaderHalfCutOff => [LinkState::Good, LinkState::Held],
+                _ => [LinkState::Held; 2],
             };
-            machines.spoil(victim, ways);
+            nodes.set_links(victim, ways);
             let [out, back] = ways;
-            let cure = lasting(dice, 500, 6_000, Cure::Wires);
+            let repair = lasting(dice, 500, 6_000, Repair::Links);
             (
-                format!(
-                    "cut off {}: {out:?} out, {back:?} in",
-                    machines.name(victim)
-                ),
-                cure,
+                format!("cut off {}: {out:?} out, {back:?} in", nodes.name(victim)),
+                repair,
             )
         }
         Fault::WiresSlow | Fault::WiresLossy => {
-            let wire = match fault {
-                Fault::WiresSlow => Wire::Slow(Duration::from_millis(1 + dice.below(15))),
-                _ => Wire::Lossy(5 + u32::try_from(dice.below(40))?),
+            let link = match fault {
+                Fault::WiresSlow => LinkState::Slow(Duration::from_millis(1 + dice.below(15))),
+                _ => LinkState::Lossy(5 + u32::try_from(dice.below(40))?),
             };
-            for machine in machines.units.keys() {
-                machines.spoil(*machine, [wire; 2]);
+            for node in nodes.units.keys() {
+                nodes.set_links(*node, [link; 2]);
             }
             (
-                format!("all wires are {wire:?}"),
-                lasting(dice, 1_000, 6_000, Cure::Wires),
+                format!("all wires are {link:?}"),
+                lasting(dice, 1_000, 6_000, Repair::Links),
             )
         }
         Fault::DiskFull => {
             let Some(victim) = dice.one_of(&members) else {
                 return Ok(None);
             };
-            let excused = machines.scaled(FULL);
-            let unit = machines.unit(victim)?;
+            let excused = nodes.scaled(FULL);
+            let unit = nodes.unit(victim)?;
             unit.excuse(excused);
             fill(&unit.ballast())?;
-            let cure = lasting(dice, 500, 4_000, Cure::Room(victim));
-            (format!("fill the disk of {}", machines.name(victim)), cure)
+            let repair = lasting(dice, 500, 4_000, Repair::FreeDisk(victim));
+            (format!("fill the disk of {}", nodes.name(victim)), repair)
         }
         Fault::ClockJumps => {
             let found = match dice.below(2) {
-                0 => machines.leader(),
+                0 => nodes.leader(),
                 _ => dice.one_of(&[members, agents].concat()),
             };
             let Some(victim) = found else {
@@ -269,14 +266,17 @@ pub(super) fn strike(
             };
             let way = if dice.below(2) == 0 { "" } else { "-" };
             let hours = 1 + dice.below(JUMP);
-            let path = machines.unit(victim)?.clock();
+            let path = nodes.unit(victim)?.clock();
             fs::write(path, format!("{way}{}", hours * 3600))?;
-            let cure = lasting(dice, 1_000, 6_000, Cure::SetClock(victim));
-            let name = machines.name(victim);
-            (format!("the clock of {name} jumps by {way}{hours} h"), cure)
+            let repair = lasting(dice, 1_000, 6_000, Repair::SetClock(victim));
+            let name = nodes.name(victim);
+            (
+                format!("the clock of {name} jumps by {way}{hours} h"),
+                repair,
+            )
         }
         Fault::MemberReplaced | Fault::LeaderHandsOver => {
-            let leader = machines.leader();
+            let leader = nodes.leader();
             let others: Vec<u8> = members
                 .into_iter()
                 .filter(|one| Some(*one) != leader)
@@ -284,25 +284,25 @@ pub(super) fn strike(
             let (Some(leader), Some(other)) = (leader, dice.one_of(&others)) else {
                 return Ok(None);
             };
-            let verb = match fault {
+            let subcommand = match fault {
                 Fault::MemberReplaced => "remove",
                 _ => "transfer",
             };
-            let Some(id) = machines.member_id(leader, other) else {
+            let Some(id) = nodes.member_id(leader, other) else {
                 return Ok(None);
             };
             let is_removal = fault == Fault::MemberReplaced;
             if is_removal {
-                machines.unit(other)?.leave();
+                nodes.unit(other)?.leave();
             }
-            if !change(machines, ongoing, other, (id, verb))? {
-                machines.unit(other)?.stay();
+            if !change(nodes, ongoing, other, (id, subcommand))? {
+                nodes.unit(other)?.stay();
                 return Ok(None);
             }
-            let name = machines.name(other);
+            let name = nodes.name(other);
             if is_removal {
-                let cure = lasting(dice, 1_000, 4_000, Cure::Renew(other));
-                (format!("remove {name}, for a new one"), cure)
+                let repair = lasting(dice, 1_000, 4_000, Repair::Renew(other));
+                (format!("remove {name}, for a new one"), repair)
             } else {
                 (format!("the leadership goes to {name}"), None)
             }
@@ -311,37 +311,37 @@ pub(super) fn strike(
     Ok(Some(done))
 }
 
-/// Asks whoever leads for a change of another member until the answer is sure, and says whether it
-/// has come to be. Where the first is not, everything else that goes wrong is ended.
+/// Asks the leader for a change of another member until the outcome is known, and returns whether
+/// it was applied. If the first outcome is unknown, all other faults are repaired.
 fn change(
-    machines: &mut Machines,
+    nodes: &mut Nodes,
     ongoing: &mut Vec<Ongoing>,
     other: u8,
-    (id, verb): (u64, &str),
+    (id, subcommand): (u64, &str),
 ) -> Result<bool> {
     let request = json!({
         "principal": {"actor": "chaos", "via": "chaos"},
-        "change": {verb: {"member": id}},
+        "change": {subcommand: {"member": id}},
     });
     let mut may_be_done = false;
     wait_for("a change of members is answered", SURE, || {
-        machines.tend()?;
-        let Some(leader) = machines.leader() else {
+        nodes.supervise()?;
+        let Some(leader) = nodes.leader() else {
             return Ok(Look::NotYet("nobody leads".to_owned()));
         };
         if leader == other {
-            return Ok(Look::Found(verb == "transfer"));
+            return Ok(Look::Found(subcommand == "transfer"));
         }
-        match machines.post(leader, "/v1/members", &request) {
+        match nodes.post(leader, "/v1/members", &request) {
             Ok(answer) if answer.status == 200 => Ok(Look::Found(true)),
             // It is not known any more: the first request was carried out.
             Ok(answer) if answer.status < 500 => Ok(Look::Found(
-                may_be_done && machines.member_id(leader, other).is_none(),
+                may_be_done && nodes.member_id(leader, other).is_none(),
             )),
             unsure => {
                 may_be_done = true;
                 for fault in std::mem::take(ongoing) {
-                    cure(&fault.cure, machines)?;
+                    repair(&fault.repair, nodes)?;
                 }
                 Ok(Look::NotYet(format!("{unsure:?}")))
             }
@@ -349,7 +349,7 @@ fn change(
     })
 }
 
-/// Writes until there is no room.
+/// Writes until the disk is full.
 fn fill(path: &std::path::Path) -> Result<()> {
     let mut file = File::create(path).with_context(|| format!("no {}", path.display()))?;
     for size in [1 << 20, 1 << 12, 1] {
@@ -359,24 +359,24 @@ fn fill(path: &std::path::Path) -> Result<()> {
     Ok(())
 }
 
-/// Ends a fault.
-pub(super) fn cure(cure: &Cure, machines: &mut Machines) -> Result<()> {
-    match cure {
-        Cure::Wake(machine) => {
-            let _was_there = machines.unit(*machine)?.signal(Signal::CONT);
+/// Repairs a fault.
+pub(super) fn repair(repair: &Repair, nodes: &mut Nodes) -> Result<()> {
+    match repair {
+        Repair::Wake(node) => {
+            let _was_there = nodes.unit(*node)?.signal(Signal::CONT);
         }
-        Cure::Wires => machines.wires.heal(),
-        Cure::Room(machine) => {
-            drop(fs::remove_file(machines.unit(*machine)?.ballast()));
+        Repair::Links => nodes.links.heal(),
+        Repair::FreeDisk(node) => {
+            drop(fs::remove_file(nodes.unit(*node)?.ballast()));
         }
-        Cure::Withdraw(members) => {
+        Repair::Withdraw(members) => {
             for member in members {
-                let order = machines.unit(*member)?.faults().join("order");
+                let order = nodes.unit(*member)?.faults().join("order");
                 drop(fs::remove_file(order));
             }
         }
-        Cure::Renew(machine) => machines.unit(*machine)?.renew()?,
-        Cure::SetClock(machine) => drop(fs::remove_file(machines.unit(*machine)?.clock())),
+        Repair::Renew(node) => nodes.unit(*node)?.renew()?,
+        Repair::SetClock(node) => drop(fs::remove_file(nodes.unit(*node)?.clock())),
     }
     Ok(())
 }

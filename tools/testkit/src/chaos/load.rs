@@ -1,11 +1,11 @@
 //! Clients of a cluster under test: they write and read registers through the public API, at
 //! whichever member answers, and watch what happens.
 //!
-//! A register is a variable in the environment of a service that has no tasks and is never put
-//! right: cheap, and each write goes the whole way (proposal, log, state, scheduler, drift).
-//! *Guarantees*: a request whose answer was lost is repeated under its number until there is one,
-//! so what is left open at the end is no more than was under way. *Caveats*: clients stand beside
-//! the member that they ask, so that no wire keeps them from it.
+//! A register is an environment variable of a service that has no tasks and is never healed. That
+//! is cheap, and each write takes the whole path (proposal, log, state, scheduler, drift).
+//! *Guarantees*: a request whose response was lost is retried with the same number until it has
+//! one, so only requests in flight are left open at the end. *Caveats*: clients run on the node of
+//! the member that they ask, so that no partition separates them from it.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::BufRead;
@@ -19,14 +19,14 @@ use parking_lot::Mutex;
 use serde_json::{Value, json};
 
 use super::dice::Dice;
-use super::machines::{Machines, Sort};
-use super::wires::Wires;
+use super::links::Links;
+use super::nodes::{NodeKind, Nodes};
 use crate::http;
 use crate::registers::{Judged, Registers};
 
 /// How many services have registers, and so how many are in use at a time.
 pub(super) const SERVICES: u64 = 4;
-/// Calls of one register before the next takes its place: a long history is slow to judge.
+/// The number of calls before a register is replaced: a long history is slow to check.
 const CALLS: u64 = 200;
 /// How long an answer may take before the request goes to another member.
 const PATIENCE: Duration = Duration::from_secs(4);
@@ -38,18 +38,18 @@ const PAUSE: u64 = 60;
 /// What all clients share.
 #[derive(Debug)]
 struct Shared {
-    wires: Arc<Wires>,
+    links: Arc<Links>,
     client: http::Client,
     members: u8,
     registers: Registers,
     is_over: AtomicBool,
     calls: AtomicU64,
     numbers: AtomicU64,
-    /// The entries that were answered, with the number that each wrote.
+    /// The acknowledged entries, with the number that each wrote.
     written: Mutex<BTreeMap<u64, u64>>,
 }
 
-/// Clients at work.
+/// Running clients.
 #[derive(Debug)]
 pub(super) struct Load {
     shared: Arc<Shared>,
@@ -57,12 +57,12 @@ pub(super) struct Load {
     watchers: Vec<JoinHandle<Result<Seen>>>,
 }
 
-/// What a watch has told.
+/// What a watch has received.
 #[derive(Debug, Default)]
 struct Seen {
     /// The number that was written, by entry.
     written: BTreeMap<u64, u64>,
-    /// Rows that were told.
+    /// The rows received.
     rows: BTreeSet<String>,
     /// From which entry on nothing may be missing: a watch that came too late begins again.
     since: u64,
@@ -79,12 +79,12 @@ pub struct Calls {
 }
 
 impl Load {
-    /// Lets so many clients and watchers loose.
-    pub(super) fn start(machines: &Machines, seed: u64, clients: u64) -> Result<Self> {
-        let members = machines.of(Sort::Member).len();
+    /// Starts this many clients and watchers.
+    pub(super) fn start(nodes: &Nodes, seed: u64, clients: u64) -> Result<Self> {
+        let members = nodes.of(NodeKind::Member).len();
         let shared = Arc::new(Shared {
-            wires: Arc::clone(&machines.wires),
-            client: machines.client()?.clone(),
+            links: Arc::clone(&nodes.links),
+            client: nodes.client()?.clone(),
             members: u8::try_from(members)?,
             registers: Registers::default(),
             is_over: AtomicBool::new(false),
@@ -107,11 +107,11 @@ impl Load {
         })
     }
 
-    /// Ends the clients once each has its answer, and judges what they were told.
+    /// Stops the clients once each has its response, and checks their histories.
     ///
     /// # Errors
-    /// When no order of the calls explains what was read, an answered write is missing or stands
-    /// twice in a watch, or a client was refused.
+    /// No order of the calls explains the reads, an acknowledged write is missing or duplicated in
+    /// a watch, or a client was refused.
     pub(super) fn end(self) -> Result<Calls> {
         self.shared.is_over.store(true, Ordering::Relaxed);
         for client in self.clients {
@@ -151,7 +151,7 @@ impl Shared {
     }
 
     fn url(&self, member: u8, path: &str) -> String {
-        format!("https://{}{path}", self.wires.address(member))
+        format!("https://{}{path}", self.links.address(member))
     }
 }
 
@@ -204,7 +204,7 @@ impl<'a> Client<'a> {
         let url = self.shared.url(member, path);
         let answer = self
             .shared
-            .wires
+            .links
             .on(member, || Ok(self.shared.client.get(&url, PATIENCE)?));
         let answer = answer.ok().filter(|answer| answer.status == 200)?;
         serde_json::from_str(&answer.body).ok()
@@ -221,7 +221,7 @@ impl<'a> Client<'a> {
                     .and_then(|text| text.parse().ok());
                 asked.holds(held.unwrap_or(0));
             }
-            // Whoever was told nothing has read nothing.
+            // A read without a response is not recorded.
             None => asked.refused(),
         }
     }
@@ -247,7 +247,7 @@ impl<'a> Client<'a> {
         loop {
             let member = self.member();
             let url = self.shared.url(member, "/v1/requests");
-            let answer = self.shared.wires.on(member, || {
+            let answer = self.shared.links.on(member, || {
                 Ok(self.shared.client.post(&url, &request, PATIENCE)?)
             });
             match answer {
@@ -283,13 +283,13 @@ fn watch(shared: &Shared, mut dice: Dice) -> Result<Seen> {
         let path = format!("/v1/watch?kinds=event&resume={index}&cluster={cluster}");
         let url = shared.url(member, &path);
         let Ok(lines) = shared
-            .wires
+            .links
             .on(member, || Ok(shared.client.follow(&url, PATIENCE)?))
         else {
             std::thread::sleep(Duration::from_millis(50));
             continue;
         };
-        // Now and then it goes on elsewhere, although nothing is wrong.
+        // It sometimes resumes at another member, although nothing is wrong.
         let most = 20 + dice.below(200);
         // What is not finished when the watch is left comes again.
         let mut parts = Vec::new();
@@ -315,7 +315,7 @@ fn watch(shared: &Shared, mut dice: Dice) -> Result<Seen> {
             }
         }
         if shared.is_over() {
-            // Whoever wrote last has an answer by now, or will never have one.
+            // The last write has a response by now, or will never have one.
             let newest = shared
                 .written()
                 .last_key_value()
@@ -329,7 +329,7 @@ fn watch(shared: &Shared, mut dice: Dice) -> Result<Seen> {
 }
 
 impl Seen {
-    /// Takes in a batch of those that lead up to `index`; gives the token to go on with.
+    /// Records a batch of those that lead up to `index`, and returns the token to resume from.
     fn take(&mut self, batch: &Value, index: u64, token: &(u64, String)) -> Result<(u64, String)> {
         if batch.get("restart") == Some(&Value::Bool(true)) {
             self.restarts += u32::from(token.0 > 0);

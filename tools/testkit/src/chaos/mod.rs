@@ -1,23 +1,22 @@
 //! Random faults on a cluster of real processes, while clients write, read and watch and commits
-//! roll out; and what must be true all the time and when it is over.
+//! roll out; and the invariants during and after them.
 //!
-//! Read `storm.rs` first (what happens), then `faults.rs` (what goes wrong), `load.rs` (what
-//! clients see), `verdict.rs` (what must hold), `machines.rs`, `wires.rs` and `system.rs` (on what
-//! it happens).
+//! Read `storm.rs` first (the run), then `faults.rs`, `load.rs` (the clients), `verdict.rs` (the
+//! invariants), and `nodes.rs`, `links.rs` and `system.rs` (the environment).
 
 mod deposition;
 mod dice;
 mod faults;
+mod links;
 mod load;
-mod machines;
+mod nodes;
 mod storm;
 mod system;
 mod verdict;
-mod wires;
 
 pub use dice::Dice;
 pub use load::Calls;
-pub use storm::{Plan, Report, rage};
+pub use storm::{Plan, Report, run_storm};
 
 /// Where every member listens, on an address of its own.
 const PORT: u16 = 7460;

@@ -1,11 +1,11 @@
-//! One run: a cluster is raised, faults come one after another while clients and commits go on,
-//! then everything must come to rest.
+//! One run: a cluster is started, faults are injected one after another while clients and commits
+//! continue, and then everything must converge.
 //!
-//! *Guarantees*: one seed gives one sequence of choices; whom they hit also depends on who lives
-//! and leads at that moment. Each kind of fault happens before one happens again. However short it
-//! is, a run sees a place of the kernel hit, a change of leader, a truncated log and an installed
+//! *Guarantees*: one seed gives one sequence of choices; their targets also depend on which
+//! processes run and lead at that moment. Each kind of fault happens before one repeats. However
+//! short it is, a run sees a fail-point hit, a change of leader, a truncated log and an installed
 //! snapshot: what the random faults did not cause is provoked afterwards, on the recovered cluster.
-//! *Caveats*: a storm on a busy machine is a milder one, and no two runs are the same.
+//! *Caveats*: a run on a busy host is milder, and no two runs are the same.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
@@ -18,7 +18,7 @@ use super::deposition;
 use super::dice::Dice;
 use super::faults::{self, DECK, Fault, Ongoing};
 use super::load::{Calls, Load, SERVICES};
-use super::machines::{Machines, Sort};
+use super::nodes::{NodeKind, Nodes};
 use super::verdict::{self, Wanted};
 use crate::TestRepo;
 use crate::manifest::service;
@@ -29,17 +29,17 @@ const WITH_TASKS: [&str; 3] = ["api", "shop", "web"];
 const PAUSE: u64 = 1_500;
 /// How many faults may be injected after the random ones, to provoke the required events.
 const PROVOCATIONS: usize = 20;
-/// How many faults may last at once.
-const AT_ONCE: usize = 2;
+/// How many faults may be active simultaneously.
+const MAX_CONCURRENT: usize = 2;
 /// Clients that write and read.
 const CLIENTS: u64 = 4;
 
-/// What is to be done.
+/// The parameters of a run.
 #[derive(Debug, Clone, Copy)]
 pub struct Plan {
     /// Decides what happens.
     pub seed: u64,
-    /// How long faults come.
+    /// For how long faults are injected.
     pub length: Duration,
     /// How many members the cluster has.
     pub members: u8,
@@ -49,18 +49,18 @@ pub struct Plan {
     pub is_wan: bool,
 }
 
-/// What a run came to.
+/// The result of a run.
 #[derive(Debug, Default)]
 pub struct Report {
-    /// How often each thing has happened: faults, places that were hit, changes of leader.
+    /// The count of each event: faults, fail-points that were hit, changes of leader.
     pub happened: BTreeMap<String, u32>,
-    /// What cannot happen on this machine, and why.
+    /// What cannot happen on this host, and why.
     pub impossible: BTreeMap<String, &'static str>,
     /// What clients did.
     pub calls: Calls,
     /// Tasks that were started.
     pub starts: usize,
-    /// How long it took after the last fault until everybody answered, and a write was done.
+    /// The time from the last fault until every process answered and a write succeeded.
     pub live_after: Duration,
 }
 
@@ -73,17 +73,16 @@ impl Report {
     }
 }
 
-/// Lets a storm loose in a folder, which is kept whole for whoever wants to look; `say` hears of
-/// each thing that happens.
+/// Runs a storm in a folder, which is kept for inspection; `log` is called for each event.
 ///
 /// # Errors
-/// When something is not as it must be; see [`verdict`](super::verdict).
-pub fn rage(plan: Plan, folder: &Path, mut say: impl FnMut(&str)) -> Result<Report> {
+/// An invariant is violated; see [`verdict`](super::verdict).
+pub fn run_storm(plan: Plan, folder: &Path, mut log: impl FnMut(&str)) -> Result<Report> {
     let mut storm = Storm::begin(plan, folder)?;
     let began = Instant::now();
-    let outcome = storm.run(began, &mut say);
+    let outcome = storm.run(began, &mut log);
     if outcome.is_err() {
-        storm.machines.keep_disks();
+        storm.nodes.keep_disks();
     }
     outcome
 }
@@ -92,7 +91,7 @@ struct Storm {
     plan: Plan,
     dice: Dice,
     repo: TestRepo,
-    machines: Machines,
+    nodes: Nodes,
     starts: PathBuf,
     wanted: Wanted,
     deck: Vec<Fault>,
@@ -121,12 +120,12 @@ impl Storm {
             write(&repo, &starts, name, *instances, *version)?;
         }
         repo.commit("the first services")?;
-        let machines = Machines::build(folder, repo.path(), plan)?;
+        let nodes = Nodes::build(folder, repo.path(), plan)?;
         Ok(Self {
             plan,
             dice: Dice::new(plan.seed),
             repo,
-            machines,
+            nodes,
             starts,
             wanted,
             deck: Vec::new(),
@@ -137,43 +136,43 @@ impl Storm {
         })
     }
 
-    fn run(&mut self, began: Instant, say: &mut impl FnMut(&str)) -> Result<Report> {
-        let mut tell =
-            |what: &str| say(&format!("{:6.1} s  {what}", began.elapsed().as_secs_f32()));
-        verdict::settle(&mut self.machines, &self.wanted, &self.repo.head()?)?;
-        tell("the cluster is up");
-        tell(&self.machines.wires.describe());
+    fn run(&mut self, began: Instant, log: &mut impl FnMut(&str)) -> Result<Report> {
+        let mut report =
+            |what: &str| log(&format!("{:6.1} s  {what}", began.elapsed().as_secs_f32()));
+        verdict::settle(&mut self.nodes, &self.wanted, &self.repo.head()?)?;
+        report("the cluster is up");
+        report(&self.nodes.links.describe());
         self.expect()?;
         for (fault, why) in &self.report.impossible {
-            tell(&format!("no {fault}: {why}"));
+            report(&format!("no {fault}: {why}"));
         }
-        self.before = self.machines.noted();
+        self.before = self.nodes.noted();
         let Plan { seed, length, .. } = self.plan;
-        let load = Load::start(&self.machines, seed, CLIENTS)?;
+        let load = Load::start(&self.nodes, seed, CLIENTS)?;
         let storm = Instant::now();
         while storm.elapsed() < length {
-            self.machines.tend()?;
-            self.cure(false)?;
+            self.nodes.supervise()?;
+            self.repair(false)?;
             if let Some(happened) = self.strike()? {
-                tell(&happened);
+                report(&happened);
             }
-            verdict::check_use(&self.machines)?;
+            verdict::check_use(&self.nodes)?;
             let pause = Duration::from_millis(self.dice.below(PAUSE));
-            std::thread::sleep(self.machines.scaled(pause));
+            std::thread::sleep(self.nodes.scaled(pause));
         }
-        self.cure(true)?;
-        self.report.live_after = verdict::revive(&mut self.machines)?;
-        tell(&format!(
+        self.repair(true)?;
+        self.report.live_after = verdict::revive(&mut self.nodes)?;
+        report(&format!(
             "everybody answers after {:?}",
             self.report.live_after
         ));
-        self.provoke_required_events(&mut tell)?;
+        self.provoke_required_events(&mut report)?;
         self.report.calls = load.end()?;
-        tell("what clients were told can have happened");
-        verdict::settle(&mut self.machines, &self.wanted, &self.repo.head()?)?;
-        verdict::check_hashes(&mut self.machines)?;
+        report("what clients were told can have happened");
+        verdict::settle(&mut self.nodes, &self.wanted, &self.repo.head()?)?;
+        verdict::check_hashes(&mut self.nodes)?;
         self.report.starts = verdict::check_starts(&self.starts)?;
-        tell("everything is as git says, and all members have one state");
+        report("everything is as git says, and all members have one state");
         for (place, count) in self.noted() {
             *self.report.happened.entry(place).or_default() += count;
         }
@@ -182,9 +181,9 @@ impl Storm {
 
     /// Writes down what should happen at least once.
     fn expect(&mut self) -> Result<()> {
-        let members = self.machines.of(Sort::Member);
+        let members = self.nodes.of(NodeKind::Member);
         let first = members.first().context("a cluster has a member")?;
-        let points = fs::read_to_string(self.machines.unit(*first)?.faults().join("points"))?;
+        let points = fs::read_to_string(self.nodes.unit(*first)?.faults().join("points"))?;
         self.points = points.lines().map(str::to_owned).collect();
         if self.points.is_empty() {
             bail!("this kelson was not built with the feature `faults`");
@@ -197,7 +196,7 @@ impl Storm {
         }
         for fault in DECK.into_iter().collect::<BTreeSet<_>>() {
             let name = format!("{fault:?}");
-            match fault.objection(&self.machines) {
+            match fault.objection(&self.nodes) {
                 Some(why) => drop(self.report.impossible.insert(name, why)),
                 None => drop(happened.insert(name, 0)),
             }
@@ -208,7 +207,7 @@ impl Storm {
 
     /// What has been noted since the storm began.
     fn noted(&self) -> BTreeMap<String, u32> {
-        let mut noted = self.machines.noted();
+        let mut noted = self.nodes.noted();
         for (place, before) in &self.before {
             if let Some(count) = noted.get_mut(place) {
                 *count = count.saturating_sub(*before);
@@ -217,7 +216,7 @@ impl Storm {
         noted
     }
 
-    /// What brings about something that every run has to see, where this one has not.
+    /// The fault that provokes a required event which this run has not seen.
     fn lacking(&self) -> Option<Fault> {
         let noted = self.noted();
         let is_seen = |what: &str| noted.get(what).is_some_and(|count| *count > 0);
@@ -229,30 +228,30 @@ impl Storm {
             (is_seen("led") && is_seen("truncated"), Fault::LeaderCutOff),
             (is_seen("installed"), Fault::MemberReplaced),
         ];
-        let can = |fault: Fault| fault.objection(&self.machines).is_none();
+        let can = |fault: Fault| fault.objection(&self.nodes).is_none();
         let mut lacking = needs.into_iter().filter(|(is_met, _)| !is_met);
         lacking.find_map(|(_, fault)| can(fault).then_some(fault))
     }
 
     /// Injects one fault at a time until every required event has occurred.
-    fn provoke_required_events(&mut self, tell: &mut impl FnMut(&str)) -> Result<()> {
+    fn provoke_required_events(&mut self, report: &mut impl FnMut(&str)) -> Result<()> {
         for _ in 0..PROVOCATIONS {
             let Some(fault) = self.lacking() else {
                 return Ok(());
             };
             if fault == Fault::LeaderCutOff {
-                tell(&deposition::depose(&mut self.machines)?);
+                report(&deposition::depose(&mut self.nodes)?);
                 self.count(&format!("{fault:?}"));
             } else if let Some(happened) = self.inject(fault)? {
-                tell(&happened);
+                report(&happened);
             }
             while !self.ongoing.is_empty() && self.lacking() == Some(fault) {
-                self.machines.tend()?;
-                self.cure(false)?;
+                self.nodes.supervise()?;
+                self.repair(false)?;
                 std::thread::sleep(Duration::from_millis(50));
             }
-            self.cure(true)?;
-            verdict::revive(&mut self.machines)?;
+            self.repair(true)?;
+            verdict::revive(&mut self.nodes)?;
         }
         match self.lacking() {
             Some(fault) => bail!("{fault:?} did not cause its events; saw {:?}", self.noted()),
@@ -260,7 +259,7 @@ impl Storm {
         }
     }
 
-    /// A place that nobody has hit, although a leader was to be struck at each.
+    /// A fail-point that was not hit, although a leader was to crash at each.
     fn missed(&mut self) -> Option<String> {
         let struck = format!("{:?}", Fault::LeaderStruck);
         let tried = usize::try_from(*self.report.happened.get(&struck)?).ok()?;
@@ -277,18 +276,18 @@ impl Storm {
         *self.report.happened.entry(name.to_owned()).or_default() += 1;
     }
 
-    /// Lets the next thing happen, and says what it was.
+    /// Injects the next fault, and describes it.
     fn strike(&mut self) -> Result<Option<String>> {
         if self.dice.below(4) == 0 {
             return self.commit().map(Some);
         }
-        if self.ongoing.len() >= AT_ONCE {
+        if self.ongoing.len() >= MAX_CONCURRENT {
             return Ok(None);
         }
         let Some(fault) = self.deck.pop() else {
             self.deck = DECK.to_vec();
             self.deck
-                .retain(|fault| fault.objection(&self.machines).is_none());
+                .retain(|fault| fault.objection(&self.nodes).is_none());
             self.dice.shuffle(&mut self.deck);
             return Ok(None);
         };
@@ -304,9 +303,9 @@ impl Storm {
             Some(point) => (Fault::MembersStruck, point),
             None => (fault, self.points.last().cloned().unwrap_or_default()),
         };
-        let (machines, ongoing) = (&mut self.machines, &mut self.ongoing);
-        let done = faults::strike(fault, &point, machines, ongoing, &mut self.dice)?;
-        let Some((what, cure)) = done else {
+        let (nodes, ongoing) = (&mut self.nodes, &mut self.ongoing);
+        let done = faults::strike(fault, &point, nodes, ongoing, &mut self.dice)?;
+        let Some((what, repair)) = done else {
             // It comes again with the next deck.
             return Ok(None);
         };
@@ -314,8 +313,8 @@ impl Storm {
             self.points.rotate_right(1);
         }
         let now = Instant::now();
-        self.ongoing.extend(cure.map(|fault| Ongoing {
-            until: now + self.machines.scaled(fault.until - now),
+        self.ongoing.extend(repair.map(|fault| Ongoing {
+            until: now + self.nodes.scaled(fault.until - now),
             ..fault
         }));
         self.count(&format!("{fault:?}"));
@@ -340,15 +339,15 @@ impl Storm {
         Ok(format!("commit {message}"))
     }
 
-    /// Ends the faults whose time is up, or all.
-    fn cure(&mut self, all: bool) -> Result<()> {
+    /// Repairs the faults whose time is up, or all.
+    fn repair(&mut self, all: bool) -> Result<()> {
         let now = Instant::now();
         let (over, rest): (Vec<Ongoing>, _) = std::mem::take(&mut self.ongoing)
             .into_iter()
             .partition(|fault| all || fault.until <= now);
         self.ongoing = rest;
         for fault in over {
-            faults::cure(&fault.cure, &mut self.machines)?;
+            faults::repair(&fault.repair, &mut self.nodes)?;
         }
         Ok(())
     }

@@ -1,11 +1,11 @@
-//! What processes of a machine hear in place of what the system says: the time of a clock that may
-//! be wrong, and, where machines share one network, the way to each other over wires of their own.
+//! Intercepts system functions in the processes of a node, to skew its clock and, if nodes share
+//! one network, to route their connections over separate links.
 //!
-//! *Flow*: a small library is loaded before a program. It adds to the time of day what a file says,
-//! in seconds; and whoever connects from machine 1 to `127.0.0.2` is sent to `127.1.0.2`, where the
-//! wire between the two begins. *Guarantees*: that holds for whatever of the process asks, TLS as
-//! well; clocks that only count (`CLOCK_MONOTONIC`, `CLOCK_BOOTTIME`) go on, as they do on a real
-//! machine. *Caveats*: shims and tasks begin with an environment of their own, and hear the system.
+//! *Flow*: a small library is preloaded into a program. It adds the seconds in a file to the time
+//! of day; and a connection from node 1 to `127.0.0.2` is sent to `127.1.0.2`, where the link
+//! between the two begins. *Guarantees*: that covers every caller in the process, TLS as well;
+//! monotonic clocks (`CLOCK_MONOTONIC`, `CLOCK_BOOTTIME`) are unaffected, as on a real host.
+//! *Caveats*: shims and tasks start with their own environment, and so without the library.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -50,19 +50,19 @@ int connect(int socket, const struct sockaddr *to, socklen_t length) {
 }
 "#;
 
-/// Builds the library in a folder, for machines that listen at this port.
+/// Builds the library in a folder, for nodes that listen at this port.
 pub(super) fn build(folder: &Path, port: u16) -> Result<PathBuf> {
     let source = SOURCE.replace("PORT", &port.to_string());
     programs::build_preload(folder, "system", &source)
 }
 
-/// Has a program hear the library: the time of a clock, a file that need not be there; and, where
-/// its machine is named, the way from there.
-pub(super) fn stand_in(command: &mut Command, library: &Path, clock: &Path, machine: Option<u8>) {
+/// Preloads the library into a program, with the file of a clock, which need not exist, and, if its
+/// node is given, the links from there.
+pub(super) fn preload(command: &mut Command, library: &Path, clock: &Path, node: Option<u8>) {
     command.env("LD_PRELOAD", library);
     command.env("KELSON_CLOCK", clock);
-    if let Some(machine) = machine {
-        command.env("KELSON_MACHINE", machine.to_string());
+    if let Some(node) = node {
+        command.env("KELSON_MACHINE", node.to_string());
     }
 }
 
@@ -100,31 +100,31 @@ mod tests {
         let folder = tempfile::tempdir().unwrap();
         let library = build(folder.path(), 1).unwrap();
         let clock = folder.path().join("clock");
-        let told = || {
+        let reported = || {
             let mut program = program();
-            stand_in(&mut program, &library, &clock, None);
+            preload(&mut program, &library, &clock, None);
             let text = String::from_utf8(program.output().unwrap().stdout).unwrap();
             let line = text.lines().find_map(|line| line.strip_prefix("| "));
             line.unwrap().parse::<u64>().unwrap()
         };
-        assert!(told().abs_diff(hour()) <= 1);
+        assert!(reported().abs_diff(hour()) <= 1);
         std::fs::write(&clock, "-36000").unwrap();
-        assert!((told() + 10).abs_diff(hour()) <= 1);
+        assert!((reported() + 10).abs_diff(hour()) <= 1);
         std::fs::write(&clock, "36000").unwrap();
-        assert!(told().abs_diff(hour() + 10) <= 1);
+        assert!(reported().abs_diff(hour() + 10) <= 1);
     }
 
     #[test]
-    fn a_program_reaches_another_machine_over_the_wire_from_its_own() {
+    fn a_program_reaches_another_node_over_its_own_link() {
         let folder = tempfile::tempdir().unwrap();
-        let wire = TcpListener::bind("127.1.0.2:0").unwrap();
-        let port = wire.local_addr().unwrap().port();
+        let link = TcpListener::bind("127.1.0.2:0").unwrap();
+        let port = link.local_addr().unwrap().port();
         let library = build(folder.path(), port).unwrap();
         let mut program = program();
-        stand_in(&mut program, &library, Path::new("none"), Some(1));
+        preload(&mut program, &library, Path::new("none"), Some(1));
         program.env("KELSON_TRY", format!("127.0.0.2:{port}"));
-        // Nobody listens at the address itself.
+        // The address itself has no listener.
         assert!(program.status().unwrap().success());
-        wire.accept().unwrap();
+        link.accept().unwrap();
     }
 }

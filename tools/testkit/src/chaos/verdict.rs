@@ -1,4 +1,4 @@
-//! What must be true of a cluster: all the time, and when the faults are over.
+//! The invariants of a cluster: at all times, and after the faults.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result, bail};
 use serde_json::{Value, json};
 
-use super::machines::{Machines, Sort};
+use super::nodes::{NodeKind, Nodes};
 use crate::bounds;
 use crate::deadline::{Look, wait_for};
 use crate::processes::{self, Process};
@@ -16,8 +16,8 @@ use crate::status;
 /// How many tasks of which version each service has, by name.
 pub(super) type Wanted = BTreeMap<&'static str, (u32, u32)>;
 
-/// How long until the last commit has come true, on a small and busy machine.
-const CALM: Duration = Duration::from_secs(180);
+/// The timeout for converging to the last commit, on a small and busy host.
+const CONVERGENCE: Duration = Duration::from_secs(180);
 
 fn text<'v>(value: &'v Value, pointer: &str) -> Option<&'v str> {
     value.pointer(pointer).and_then(Value::as_str)
@@ -28,23 +28,24 @@ fn items(list: &Value) -> &[Value] {
     items.map(Vec::as_slice).unwrap_or_default()
 }
 
-/// Waits until the newest commit has come true: its tasks run, each once, and nothing else does.
-pub(super) fn settle(machines: &mut Machines, wanted: &Wanted, head: &str) -> Result<()> {
-    wait_for("everything is as git says", CALM, || {
-        machines.tend()?;
+/// Waits until the cluster has converged to the newest commit: its tasks run, each once, and
+/// nothing else does.
+pub(super) fn settle(nodes: &mut Nodes, wanted: &Wanted, head: &str) -> Result<()> {
+    wait_for("everything is as git says", CONVERGENCE, || {
+        nodes.supervise()?;
         let mut seen = "no member answers".to_owned();
-        for member in machines.of(Sort::Member) {
-            let Ok(now) = machines.ask(member, "/v1/status?namespace=shop") else {
+        for member in nodes.of(NodeKind::Member) {
+            let Ok(now) = nodes.ask(member, "/v1/status?namespace=shop") else {
                 continue;
             };
             let objects = status::objects(&now);
             if !status::source_is(&now, "applied", head) || !objects.iter().all(status::is_well) {
                 return Ok(Look::NotYet(now.to_string()));
             }
-            let Ok(tasks) = machines.ask(member, "/v1/tasks?namespace=shop") else {
+            let Ok(tasks) = nodes.ask(member, "/v1/tasks?namespace=shop") else {
                 continue;
             };
-            match differs(wanted, items(&tasks), &living(machines.folder())) {
+            match differs(wanted, items(&tasks), &living(nodes.folder())) {
                 None => return Ok(Look::Found(())),
                 Some(difference) => seen = difference,
             }
@@ -53,25 +54,25 @@ pub(super) fn settle(machines: &mut Machines, wanted: &Wanted, head: &str) -> Re
     })
 }
 
-/// Waits until every member and every agent answers again and a write is done, and says how long
-/// that took. The last fault was cured just now: processes that have to start do so within it.
-pub(super) fn revive(machines: &mut Machines) -> Result<Duration> {
+/// Waits until every member and every agent answers again and a write succeeds, and returns how
+/// long that took. The last fault was repaired just now, so this includes restarts.
+pub(super) fn revive(nodes: &mut Nodes) -> Result<Duration> {
     let cured = Instant::now();
-    machines.wake_all();
+    nodes.wake_all();
     let limit = bounds::ELECTION.read()? + bounds::RECONNECTION.read()?;
-    wait_for("everybody answers again", machines.scaled(limit), || {
-        machines.tend()?;
-        for member in machines.of(Sort::Member) {
-            let agents = match machines.ask(member, "/v1/agents") {
+    wait_for("everybody answers again", nodes.scaled(limit), || {
+        nodes.supervise()?;
+        for member in nodes.of(NodeKind::Member) {
+            let agents = match nodes.ask(member, "/v1/agents") {
                 Ok(agents) => agents,
                 Err(error) => return Ok(Look::NotYet(format!("{error:#}"))),
             };
             let ready = |agent: &&Value| text(agent, "/state") == Some("ready");
-            if items(&agents).iter().filter(ready).count() < machines.of(Sort::Agent).len() {
+            if items(&agents).iter().filter(ready).count() < nodes.of(NodeKind::Agent).len() {
                 return Ok(Look::NotYet(agents.to_string()));
             }
         }
-        Ok(match write(machines) {
+        Ok(match write(nodes) {
             Ok(()) => Look::Found(cured.elapsed()),
             Err(error) => Look::NotYet(format!("{error:#}")),
         })
@@ -79,10 +80,10 @@ pub(super) fn revive(machines: &mut Machines) -> Result<Duration> {
 }
 
 /// Has a member change something that no client reads; asked again, it is the same request.
-fn write(machines: &Machines) -> Result<()> {
-    let members = machines.of(Sort::Member);
+fn write(nodes: &Nodes) -> Result<()> {
+    let members = nodes.of(NodeKind::Member);
     let member = *members.first().context("a cluster has a member")?;
-    let answer = machines.post(member, "/v1/requests", &harmless_request(machines, member)?)?;
+    let answer = nodes.post(member, "/v1/requests", &harmless_request(nodes, member)?)?;
     if answer.status != 200 {
         bail!("no write is done: {} {}", answer.status, answer.body);
     }
@@ -90,8 +91,8 @@ fn write(machines: &Machines) -> Result<()> {
 }
 
 /// The body of an idempotent write.
-pub(super) fn harmless_request(machines: &Machines, member: u8) -> Result<Value> {
-    let begun = machines.ask(member, "/v1/client")?;
+pub(super) fn harmless_request(nodes: &Nodes, member: u8) -> Result<Value> {
+    let begun = nodes.ask(member, "/v1/client")?;
     Ok(json!({
         "client": "verdict", "sequence": 1, "since": begun.get("since"),
         "principal": {"actor": "verdict", "via": "chaos"},
@@ -99,12 +100,12 @@ pub(super) fn harmless_request(machines: &Machines, member: u8) -> Result<Value>
     }))
 }
 
-/// Checks that no agent has given more than it has, as whoever answers knows it.
-pub(super) fn check_use(machines: &Machines) -> Result<()> {
-    let members = machines.of(Sort::Member);
+/// Checks that no agent is oversubscribed, according to the member that answers.
+pub(super) fn check_use(nodes: &Nodes) -> Result<()> {
+    let members = nodes.of(NodeKind::Member);
     let Some(agents) = members
         .iter()
-        .find_map(|member| machines.ask(*member, "/v1/agents?stale=true").ok())
+        .find_map(|member| nodes.ask(*member, "/v1/agents?stale=true").ok())
     else {
         return Ok(());
     };
@@ -130,13 +131,13 @@ fn amount(text: &str) -> f64 {
 }
 
 /// Waits until all members have applied the same, and compares their states.
-pub(super) fn check_hashes(machines: &mut Machines) -> Result<()> {
-    wait_for("all members have applied the same", CALM, || {
-        machines.tend()?;
-        let members = machines.of(Sort::Member);
+pub(super) fn check_hashes(nodes: &mut Nodes) -> Result<()> {
+    wait_for("all members have applied the same", CONVERGENCE, || {
+        nodes.supervise()?;
+        let members = nodes.of(NodeKind::Member);
         let mut states = BTreeSet::new();
         for member in &members {
-            match machines.ask(*member, "/v1/info") {
+            match nodes.ask(*member, "/v1/info") {
                 Ok(info) => states.insert((
                     info.get("index").and_then(Value::as_u64),
                     text(&info, "/stateHash").map(str::to_owned),
@@ -169,7 +170,7 @@ pub(super) fn check_starts(file: &Path) -> Result<usize> {
 }
 
 fn is_task(process: &Process) -> bool {
-    let is = |verb| process.is_kelson(verb);
+    let is = |subcommand| process.is_kelson(subcommand);
     !is("kernel") && !is("agent") && !is("shim") && !is("network-proxy")
 }
 
@@ -182,7 +183,7 @@ fn living(folder: &Path) -> BTreeSet<String> {
         .collect()
 }
 
-/// The first way in which what runs is not what is wanted.
+/// The first difference between the running and the desired tasks.
 fn differs(wanted: &Wanted, tasks: &[Value], living: &BTreeSet<String>) -> Option<String> {
     let running: Vec<&Value> = tasks
         .iter()

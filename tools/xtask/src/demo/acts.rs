@@ -11,7 +11,7 @@ use super::{
 pub(crate) struct Act {
     /// What `--act` calls it.
     pub(crate) name: &'static str,
-    /// What happens, as a person would say it.
+    /// A description of the act.
     pub(crate) title: &'static str,
     /// Does it, and fails unless it is seen.
     pub(crate) play: fn(&mut Stage) -> Result<()>,
@@ -48,7 +48,7 @@ pub(crate) const ACTS: &[Act] = &[
     Act {
         name: "drift",
         title: "manual drift is reverted and reported",
-        play: drift_acts::change_by_hand,
+        play: drift_acts::change_manually,
         is_played: true,
     },
     Act {

@@ -1,4 +1,4 @@
-//! Acts that begin with something that nobody committed.
+//! Acts that begin with an out-of-band change.
 
 use anyhow::{Context, Result, bail};
 use kelson_testkit::processes::{self, Signal};
@@ -46,8 +46,8 @@ pub(crate) fn kill(stage: &mut Stage) -> Result<()> {
     settle_here(stage)
 }
 
-/// A change by hand → healed.
-pub(crate) fn change_by_hand(stage: &mut Stage) -> Result<()> {
+/// A manual change → healed.
+pub(crate) fn change_manually(stage: &mut Stage) -> Result<()> {
     println!("   $ kelson set {WEB} -n shop spec.instances=5");
     stage
         .dev

@@ -1,4 +1,4 @@
-//! The act of several machines, on a cluster of its own: members and agents, each a process.
+//! The multi-node act, on a cluster of its own: members and agents, each a process.
 
 use std::time::{Duration, Instant};
 
@@ -14,7 +14,7 @@ const MEMBERS: usize = 3;
 /// How many agents there are.
 const AGENTS: usize = 2;
 
-/// The leader killed among requests and a commit → another one goes on.
+/// The leader killed among requests and a commit → another one takes over.
 pub(crate) fn fail_over(stage: &mut Stage) -> Result<()> {
     let repo = TestRepo::init()?;
     let web = |text: &str| service("web").instances(3).text(text).yaml();
@@ -34,7 +34,7 @@ pub(crate) fn fail_over(stage: &mut Stage) -> Result<()> {
     // Its clients are those of another member: what they notice is the wait, and nothing else.
     let cli = members.cli_of((leader + 1) % MEMBERS)?;
     let visitor = Visitor::start(cli.clone(), WEB, "http", "/");
-    let in_peace = change(&cli)?;
+    let baseline = change(&cli)?;
     let commit = repo.commit_file(WEB_FILE, web("version 2"), "web: version 2")?;
     println!(
         "   $ git commit -am \"web: version 2\"      # {}",
@@ -48,7 +48,7 @@ pub(crate) fn fail_over(stage: &mut Stage) -> Result<()> {
     stage.saw(&format!(
         "the next change took {:.1} s under a new leader; normally it takes {:.1} s",
         waited.as_secs_f32(),
-        in_peace.as_secs_f32()
+        baseline.as_secs_f32()
     ));
     wait_until(&cli, |now| status::is_settled(now, &commit))?;
     if members.settle()? == leader {

@@ -40,8 +40,8 @@ pub(crate) fn jobs(stage: &mut Stage) -> Result<()> {
         bail!("gather should be done before report is: {history}");
     }
     stage.saw("gather.1 failed and was retried; all three indexes succeeded");
-    let said = stage.dev.ok(&["logs", "Job/report"])?;
-    stage.saw(&format!("then report ran and printed: {}", said.trim()));
+    let output = stage.dev.ok(&["logs", "Job/report"])?;
+    stage.saw(&format!("then report ran and printed: {}", output.trim()));
     stage.repo.remove(FILE)?;
     let commit = stage.commit("remove the finished jobs")?;
     stage.settle(&commit).map(drop)

@@ -58,7 +58,7 @@ impl Stage {
         Ok(commit)
     }
 
-    /// Says what was seen.
+    /// Prints an observation.
     pub(crate) fn saw(&self, what: &str) {
         println!("   ✓ {what}");
     }

@@ -6,7 +6,7 @@ use anyhow::Result;
 
 use super::stage::Stage;
 
-/// Says what can be done, then repeats what `kelson dev` says until it ends. Ctrl-C ends this
+/// Prints what to try, then relays the output of `kelson dev` until it exits. Ctrl-C stops this
 /// process, and with it the cluster.
 pub(crate) fn run_until_ended(stage: &mut Stage) -> Result<()> {
     let repo = stage.repo.path().display().to_string();
@@ -16,11 +16,11 @@ pub(crate) fn run_until_ended(stage: &mut Stage) -> Result<()> {
         programs.display(),
         address = stage.dev.address()
     );
-    let mut shown = stage.dev.said().len();
+    let mut shown = stage.dev.log_output().len();
     loop {
-        let said = stage.dev.said();
-        print!("{}", said.get(shown..).unwrap_or_default());
-        shown = said.len();
+        let output = stage.dev.log_output();
+        print!("{}", output.get(shown..).unwrap_or_default());
+        shown = output.len();
         if let Some(status) = stage.dev.has_ended()? {
             println!("kelson dev has exited: {status}");
             return Ok(());

@@ -83,7 +83,7 @@ struct Release {
 }
 
 impl Release {
-    /// Lays out the installed files in `tree`.
+    /// Writes the installed files into `tree`.
     fn stage(&self, binary: &Path) -> Result<()> {
         let prefix = self.work.join("tree/usr");
         write(&prefix.join("bin/kelson"), fs::read(binary)?)?;

@@ -6,7 +6,7 @@ use anyhow::{Result, bail};
 
 use super::sources::Source;
 use super::violation::Violation;
-use super::{cycles, housekeeping, imports, lock, metadata, sources, texts};
+use super::{cycles, file_rules, imports, lock, metadata, sources, texts};
 
 /// Checks the workspace at `root`; an error follows when anything breaks a rule, after every
 /// violation has been printed.
@@ -18,7 +18,7 @@ pub(crate) fn run(root: &Path) -> Result<()> {
         root.join("Cargo.lock"),
     )?));
     violations.extend(files.iter().flat_map(sources::violations));
-    violations.extend(files.iter().flat_map(housekeeping::of_source));
+    violations.extend(files.iter().flat_map(file_rules::of_source));
     violations.extend(cycles::violations(&files));
     violations.extend(texts::violations(root)?);
     for package in packages.iter().filter(|package| package.folder != root) {
@@ -28,16 +28,16 @@ pub(crate) fn run(root: &Path) -> Result<()> {
             .unwrap_or(&path)
             .display()
             .to_string();
-        violations.extend(housekeeping::of_manifest(
+        violations.extend(file_rules::of_manifest(
             &name,
             &std::fs::read_to_string(&path)?,
         ));
-        violations.extend(housekeeping::disabled_tests(
+        violations.extend(file_rules::disabled_tests(
             &name,
             &std::fs::read_to_string(&path)?,
             &files,
         ));
-        let forgotten = housekeeping::forgotten_tests(&package.folder);
+        let forgotten = file_rules::forgotten_tests(&package.folder);
         violations.extend(forgotten.into_iter().map(|file| Violation {
             place: name.replace("Cargo.toml", &format!("tests/{file}")),
             problem: "is never run: name it in tests/main.rs".to_owned(),
@@ -49,7 +49,7 @@ pub(crate) fn run(root: &Path) -> Result<()> {
     }
     if !violations.is_empty() {
         bail!(
-            "{} rule(s) broken; the rules are in tools/xtask/src/layers/rules.rs and housekeeping.rs",
+            "{} rule(s) broken; the rules are in tools/xtask/src/layers/rules.rs and file_rules.rs",
             violations.len()
         );
     }

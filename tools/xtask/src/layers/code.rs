@@ -75,8 +75,7 @@ pub(crate) fn without_tests(code: &str) -> String {
     out
 }
 
-/// At which lines (from 1) `word` stands as a word of its own, or as a path of its own if it has
-/// `::`.
+/// The lines (from 1) in which `word` appears as a whole word, or as a whole path if it has `::`.
 pub(crate) fn lines_with(code: &str, word: &str) -> Vec<usize> {
     code.lines()
         .enumerate()

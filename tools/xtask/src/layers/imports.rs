@@ -8,7 +8,7 @@ use super::rules::{
 use super::violation::Violation;
 
 /// The rule for a package, if there is one.
-pub(crate) fn room_of(package: &str) -> Option<&'static CrateRule> {
+pub(crate) fn rule_of(package: &str) -> Option<&'static CrateRule> {
     CRATES
         .iter()
         .find(|rule| rule.package == package)
@@ -30,7 +30,7 @@ pub(crate) fn violations(packages: &[Package]) -> Vec<Violation> {
                 problem,
             })
         };
-        let Some(rule) = room_of(&package.name) else {
+        let Some(rule) = rule_of(&package.name) else {
             violation("has no rule; add it to the table in rules.rs".to_owned());
             continue;
         };

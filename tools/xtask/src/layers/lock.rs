@@ -1,5 +1,5 @@
-//! What may stand in Cargo.lock. `cargo deny check` looks at more (advisories, licences) where it
-//! is installed; this much is checked everywhere.
+//! Rules for Cargo.lock. `cargo deny check` checks more (advisories, licences) where it is
+//! installed; this much is checked everywhere.
 
 use super::rules::BANNED;
 use super::violation::Violation;
@@ -7,7 +7,7 @@ use super::violation::Violation;
 /// Where packages may come from.
 const REGISTRY: &str = "registry+https://github.com/rust-lang/crates.io-index";
 
-/// What is wrong in the text of a Cargo.lock.
+/// The violations in the text of a Cargo.lock.
 pub(crate) fn violations(lock: &str) -> Vec<Violation> {
     let mut found = Vec::new();
     let mut name = "";

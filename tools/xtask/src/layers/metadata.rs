@@ -1,4 +1,4 @@
-//! What `cargo metadata` says, cut down to what the rules ask about.
+//! The output of `cargo metadata`, reduced to what the rules need.
 
 use std::path::{Path, PathBuf};
 

@@ -1,6 +1,6 @@
 //! The rules, as a table.
 
-/// What a package may import of ours.
+/// The workspace packages that a package may import.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Imports {
     /// These packages and no others.
@@ -270,7 +270,7 @@ pub(crate) const CRATES: &[CrateRule] = &[
 
 /// Packages whose name starts so are schedulers for tests or examples: they live on the SDK alone.
 pub(crate) const SCHEDULER_PREFIXES: &[&str] = &["kelson-test-", "kelson-example-scheduler-"];
-/// What a scheduler may import of ours.
+/// The workspace packages that a scheduler may import.
 pub(crate) const SCHEDULER: CrateRule = rule("(a scheduler)", &["kelson-sdk"]);
 
 /// Pairs of a package and a crate that it may have as a dev-dependency only.
@@ -480,8 +480,8 @@ pub(crate) const BANNED: &[(&str, &str)] = &[
     ),
 ];
 
-/// A word that may not stand in a core, and why. `::` and letters on both sides count: `std::fs` is
-/// not `std::fsx`.
+/// A word that a pure crate may not contain, and why. `::` and letters on both sides count:
+/// `std::fs` is not `std::fsx`.
 pub(crate) const NOT_IN_A_CORE: &[(&str, &str)] = &[
     ("SystemTime", "time is an argument"),
     ("Instant", "time is an argument"),

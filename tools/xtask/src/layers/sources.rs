@@ -1,4 +1,4 @@
-//! What stands in the code of Rust files: words and paths.
+//! Rules for the code of Rust files: words and paths.
 
 use std::path::{Path, PathBuf};
 
@@ -35,7 +35,7 @@ impl Source {
     pub(crate) fn read_all(root: &Path, packages: &[Package]) -> Result<Vec<Source>> {
         let mut sources = Vec::new();
         for package in packages {
-            let is_core = imports::room_of(&package.name).is_some_and(|rule| rule.is_core);
+            let is_core = imports::rule_of(&package.name).is_some_and(|rule| rule.is_core);
             let mut paths = Vec::new();
             collect(&package.folder.join("src"), &mut paths)?;
             for path in paths {
@@ -53,7 +53,7 @@ impl Source {
     }
 }
 
-/// Words and paths that may not stand in this file.
+/// Words and paths that are forbidden in this file.
 pub(crate) fn violations(source: &Source) -> Vec<Violation> {
     let Source {
         name,
@@ -168,7 +168,7 @@ mod tests {
     }
 
     #[test]
-    fn every_word_that_may_not_stand_in_a_core_is_found() {
+    fn every_word_that_a_pure_crate_forbids_is_found() {
         for (word, _) in NOT_IN_A_CORE {
             assert_eq!(
                 problems("x.rs", &format!("use {word};"), true).len(),

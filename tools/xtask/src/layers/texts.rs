@@ -1,5 +1,5 @@
-//! What stands in files as they are, tests and comments included: how wide comments are, and where
-//! codes and examples are written.
+//! Rules for raw files, tests and comments included: the width of comments, and where codes and
+//! examples are written.
 
 use std::path::{Path, PathBuf};
 
@@ -13,10 +13,10 @@ const MAX_COMMENT: usize = 100;
 const READ: [&str; 3] = ["rs", "wit", "proto"];
 /// The one place where codes are written; all others use its enum.
 const REGISTRY: &str = "crates/model/src/code.rs";
-/// The one room whose documentation has examples in Rust: `cargo xtask test` runs these alone.
+/// The only crate whose documentation has examples in Rust: `cargo xtask test` runs only these.
 const TAUGHT: &str = "sdk/rust/";
 
-/// What is wrong with the texts below `root`.
+/// The violations in the files below `root`.
 pub(crate) fn violations(root: &Path) -> Result<Vec<Violation>> {
     let mut paths = Vec::new();
     every(root, &mut paths)?;
@@ -64,7 +64,7 @@ fn of_text(name: &str, text: &str) -> Vec<Violation> {
     found
 }
 
-/// What stands behind the mark with which a block in the documentation begins or ends.
+/// The text after the fence that begins or ends a block in the documentation.
 fn fence(line: &str) -> Option<&str> {
     let line = line.trim_start();
     let words = line
@@ -89,8 +89,8 @@ fn is_of_tests(name: &str) -> bool {
     parts.any(|part| part == "tests" || part.ends_with("tests.rs"))
 }
 
-/// Whether a literal of the line is a code or, where it is no test, holds one: what people see is
-/// expected in tests as it is.
+/// Whether a literal of the line is a code or, outside tests, contains one: tests expect messages
+/// verbatim.
 fn has_code(line: &str, is_test: bool) -> bool {
     let is_code = |word: &str| {
         let digits = word.strip_prefix('K').unwrap_or_default();

@@ -1,4 +1,4 @@
-//! Devices: to whom whole ones and shares are given, and what is refused.
+//! Devices: how whole ones and shares are assigned, and what is refused.
 
 use kelson_model::agent::{AgentDescription, Devices};
 use kelson_model::id::{AgentId, TaskId};
@@ -19,7 +19,7 @@ use crate::support::world::{
     World, demand, launch, machine, seat, service, service_in, spec, through_snapshot,
 };
 
-/// A machine with these gpus.
+/// An agent with these GPUs.
 fn with_gpus(ids: &[&str]) -> AgentDescription {
     let ids = ids.iter().map(|id| (*id).to_owned()).collect();
     let devices = Devices::from([("gpus".to_owned(), ids)]);
@@ -38,7 +38,7 @@ fn wanting(gpus: &str) -> Value {
     spec
 }
 
-/// The gpus that a task is told to use.
+/// The GPUs that are assigned to a task.
 fn given(world: &World, task: TaskId) -> Vec<String> {
     match assignment(&world.state, world.seen(task)).order {
         AssignedAction::Run(run) => run.devices.get("gpus").cloned().unwrap_or_default(),
@@ -90,7 +90,7 @@ fn a_device_belongs_to_one_task_until_that_has_ended() {
 }
 
 #[test]
-fn a_seat_is_told_the_ids_of_devices_in_the_order_of_what_is_free_of_them() {
+fn a_seat_receives_device_ids_ordered_by_free_capacity() {
     let mut world = World::new();
     let agent = world.attach(with_gpus(&["2", "10"]));
     world.serve(&service("small"), wanting("0.3"));
@@ -123,9 +123,13 @@ fn a_share_is_of_the_fullest_device_that_has_it_and_never_of_two() {
     let workload = world.serve(&service("half"), wanting("0.5"));
     let why = "the agent's gpus with 0.5 free: 0, needed: 1";
     assert_eq!(refusal(&mut world, "half", agent), why);
-    let told = explain_demand(&world.state, &demand(1, workload, 1, 1));
-    assert_eq!(told.reason, "NoDevices");
-    assert!(told.message.ends_with(why), "{}", told.message);
+    let explanation = explain_demand(&world.state, &demand(1, workload, 1, 1));
+    assert_eq!(explanation.reason, "NoDevices");
+    assert!(
+        explanation.message.ends_with(why),
+        "{}",
+        explanation.message
+    );
 }
 
 #[test]
@@ -133,13 +137,13 @@ fn why_names_what_is_missing() {
     let mut world = World::new();
     let workload = world.serve(&service("one"), wanting("1"));
     let wanted = demand(1, workload, 1, 1);
-    let is_told = |world: &World, why: &str| {
-        let told = explain_demand(&world.state, &wanted);
-        assert_eq!(told.reason, "NoRoom");
-        assert!(told.message.contains(why), "{}", told.message);
+    let is_reported = |world: &World, why: &str| {
+        let explanation = explain_demand(&world.state, &wanted);
+        assert_eq!(explanation.reason, "NoRoom");
+        assert!(explanation.message.contains(why), "{}", explanation.message);
     };
     world.attach(machine(8, 1024));
-    is_told(
+    is_reported(
         &world,
         "waits: no agent has gpus; add an agent that has gpus",
     );
@@ -149,13 +153,13 @@ fn why_names_what_is_missing() {
     large["resources"]["cpus"] = json!("7");
     world.serve(&service("large"), large);
     let large = world.launch(&service("large"), 0, agent);
-    is_told(
+    is_reported(
         &world,
         "none of 2 agents has enough free capacity; the most free has 0 cpus",
     );
     world.say(large, TaskState::Finished);
     world.launch(&service("one"), 1, agent);
-    is_told(&world, "waits: no gpus are free: 2 of 2 are taken");
+    is_reported(&world, "waits: no gpus are free: 2 of 2 are taken");
 }
 
 #[test]
@@ -180,7 +184,7 @@ fn who_has_which_device_outlives_a_snapshot() {
 }
 
 #[test]
-fn an_agent_tells_a_cluster_of_an_older_version_what_that_knows() {
+fn an_agent_reports_only_what_the_cluster_version_supports() {
     let register = RegisterAgent {
         agent: None,
         token: "a".to_owned(),

@@ -1,4 +1,4 @@
-//! Fair share: who gets how much where everybody wants more than there is.
+//! Fair share: the allocation when total demand exceeds capacity.
 
 use kelson_model::id::WorkloadId;
 use kelson_model::request::SetNamespace;
@@ -56,9 +56,9 @@ fn run(leader: &mut Leader, greed: u32) {
             let launched = u32::try_from(operations.len()).unwrap();
             let mut demand = leader.world.state.seats[&turn.request.seat].demand.to_vec();
             demand[0].count -= launched;
-            leader.count(turn, |wish| {
-                wish.operations = operations;
-                wish.demand = Some(demand);
+            leader.count(turn, |request| {
+                request.operations = operations;
+                request.demand = Some(demand);
             });
         }
     }
@@ -70,7 +70,7 @@ fn one_cpu() -> Value {
 }
 
 #[test]
-fn whoever_packs_gets_its_share_beside_one_that_spreads() {
+fn a_packing_seat_gets_its_share_beside_a_spreading_one() {
     let mut leader = Leader::new();
     for _ in 0..4 {
         leader.world.agent(10, 65_536);
@@ -142,7 +142,7 @@ fn a_latecomer_gets_its_share_of_what_comes_free() {
 }
 
 #[test]
-fn what_one_seat_wants_most_is_weighed_against_what_the_other_wants_most() {
+fn seats_are_compared_by_their_dominant_resources() {
     // The example of the paper on dominant resource fairness: 9 cpus and 18 GiB; tasks of 1 cpu and
     // 4 GiB, and of 3 cpus and 1 GiB.
     let mut leader = Leader::new();
@@ -157,7 +157,7 @@ fn what_one_seat_wants_most_is_weighed_against_what_the_other_wants_most() {
 }
 
 #[test]
-fn nobody_whose_demand_fits_starves() {
+fn no_feasible_demand_starves() {
     let mut leader = Leader::new();
     leader.world.agent(4, 65_536);
     leader.world.agent(4, 65_536);
@@ -172,7 +172,7 @@ fn nobody_whose_demand_fits_starves() {
 }
 
 #[test]
-fn a_seat_that_takes_nothing_keeps_nobody_waiting() {
+fn a_seat_that_declines_everything_blocks_no_other() {
     let mut leader = Leader::new();
     leader.world.agent(2, 65_536);
     weigh(&mut leader, "picky", 1000);
@@ -194,9 +194,9 @@ fn a_seat_that_takes_nothing_keeps_nobody_waiting() {
             } else {
                 let mut demand = leader.world.state.seats[&turn.request.seat].demand.to_vec();
                 demand[0].count -= u32::try_from(operations.len()).unwrap();
-                leader.count(turn, |wish| {
-                    wish.operations = operations;
-                    wish.demand = Some(demand);
+                leader.count(turn, |request| {
+                    request.operations = operations;
+                    request.demand = Some(demand);
                 });
             }
         }
@@ -206,7 +206,7 @@ fn a_seat_that_takes_nothing_keeps_nobody_waiting() {
 }
 
 #[test]
-fn whoever_wants_very_many_things_in_vain_keeps_nobody_waiting_and_gets_what_fits() {
+fn a_seat_with_many_infeasible_demands_blocks_no_other_and_gets_what_fits() {
     let mut leader = Leader::new();
     let agent = leader.world.agent(2, 65_536);
     let (large, small) = (service_in("many", "large"), service_in("many", "small"));
@@ -247,9 +247,9 @@ fn whoever_wants_very_many_things_in_vain_keeps_nobody_waiting_and_gets_what_fit
     };
     assert!(parts > 1, "all was looked at together");
     assert_eq!(offered(&turn), [(agent, 1)]);
-    leader.count(&turn, |wish| {
-        wish.operations = vec![alone(launch(small, 1, 0, agent))];
-        wish.demand_changes = vec![Demand { count: 0, ..last }];
+    leader.count(&turn, |request| {
+        request.operations = vec![alone(launch(small, 1, 0, agent))];
+        request.demand_changes = vec![Demand { count: 0, ..last }];
     });
     for _ in 0..20 {
         let round = leader.plan();

@@ -1,5 +1,4 @@
-//! Gangs: tasks that start together or not at all, and the room that is held back for them and for
-//! large tasks.
+//! Gang scheduling, and the capacity that is reserved for gangs and for large tasks.
 
 use std::collections::BTreeMap;
 
@@ -18,7 +17,7 @@ use crate::allocator::priorities::{allow, ranked};
 use crate::leader::Leader;
 use crate::support::world::{counted, demand, keeper, launch, seat, service_in, template};
 
-/// So many start together, and room may be held back for them until this time.
+/// The size of the gang, and the time until which capacity may be reserved for it.
 pub(crate) fn gang(min: u32, until: u64) -> Option<GangSpec> {
     Some(GangSpec {
         min,
@@ -64,7 +63,7 @@ pub(crate) fn want_such(
     counted(leader.world.apply(Command::CommitTurn(turn)));
 }
 
-/// For how many tasks a turn is offered room.
+/// The number of tasks that fit a turn's offers.
 pub(crate) fn tasks(turn: &PlannedTurn) -> u32 {
     turn.request.offers.iter().map(|offer| offer.count).sum()
 }
@@ -121,14 +120,14 @@ fn fifty_tasks_on_ten_agents_start_in_one_entry_or_none_does() {
             leader.world.set_agent(agents[3], AgentState::Unreachable);
         }
         let operations = launches(&leader, &turn);
-        leader.count(&turn, |wish| wish.operations = operations);
+        leader.count(&turn, |request| request.operations = operations);
         let started = if is_one_away { 0 } else { 50 };
         assert_eq!(leader.world.live_in("a"), started);
     }
 }
 
-/// Four agents of one cpu each, one of which has a task; `a` wants four that start together, and
-/// then `b` wants one. Gives the task that is in the way.
+/// Four agents of one CPU each, one of which has a task; `a` wants a gang of four, and then `b`
+/// wants one task. Returns the task that blocks the gang.
 fn one_in_the_way(leader: &mut Leader, until: u64) -> TaskId {
     let agents = [0; 4].map(|_| leader.world.agent(1, 1024));
     let busy = service_in("busy", "web");
@@ -141,7 +140,7 @@ fn one_in_the_way(leader: &mut Leader, until: u64) -> TaskId {
 }
 
 #[test]
-fn what_is_free_is_held_back_for_a_gang_until_it_is_enough() {
+fn free_capacity_is_reserved_for_a_gang_until_it_suffices() {
     let mut leader = Leader::new();
     let until = leader.world.now.0 + 5000;
     let task = one_in_the_way(&mut leader, until);
@@ -151,7 +150,7 @@ fn what_is_free_is_held_back_for_a_gang_until_it_is_enough() {
 }
 
 #[test]
-fn what_was_held_back_is_free_again_when_the_time_of_the_gang_is_over() {
+fn reserved_capacity_is_released_when_the_gang_times_out() {
     let mut leader = Leader::new();
     let until = leader.world.now.0 + 5000;
     one_in_the_way(&mut leader, until);
@@ -164,7 +163,7 @@ fn what_was_held_back_is_free_again_when_the_time_of_the_gang_is_over() {
 }
 
 #[test]
-fn what_is_held_back_for_a_gang_is_nobodys_choice() {
+fn capacity_reserved_for_a_gang_is_not_offered_as_a_choice() {
     let mut leader = Leader::new();
     let until = leader.world.now.0 + 5000;
     let agents = [0; 3].map(|_| leader.world.agent(2, 1024));
@@ -192,7 +191,7 @@ fn a_gang_is_offered_what_it_needs_though_its_scheduler_wants_to_choose() {
 }
 
 #[test]
-fn what_is_held_back_is_there_for_a_higher_priority() {
+fn capacity_reserved_for_a_gang_is_available_to_a_higher_priority() {
     let mut leader = Leader::new();
     let until = leader.world.now.0 + 5000;
     one_in_the_way(&mut leader, until);
@@ -203,7 +202,7 @@ fn what_is_held_back_is_there_for_a_higher_priority() {
 }
 
 #[test]
-fn room_is_held_back_for_the_highest_priority_whoever_was_there_before() {
+fn capacity_is_reserved_for_the_highest_priority_regardless_of_arrival() {
     let mut leader = Leader::new();
     let until = leader.world.now.0 + 5000;
     let task = one_in_the_way(&mut leader, until);
@@ -220,7 +219,7 @@ fn room_is_held_back_for_the_highest_priority_whoever_was_there_before() {
 }
 
 #[test]
-fn nothing_is_held_back_for_a_gang_that_no_cluster_of_this_size_could_have() {
+fn nothing_is_reserved_for_a_gang_larger_than_the_cluster() {
     let mut leader = Leader::new();
     for _ in 0..3 {
         leader.world.agent(1, 1024);
@@ -232,7 +231,7 @@ fn nothing_is_held_back_for_a_gang_that_no_cluster_of_this_size_could_have() {
 }
 
 #[test]
-fn nothing_is_held_back_for_a_gang_whose_constraints_leave_it_too_few_places() {
+fn nothing_is_reserved_for_a_gang_whose_constraints_leave_it_too_few_places() {
     let constraints = [
         json!({"attribute": "machine", "is": "m0"}),
         json!({"attribute": "machine", "unique": true}),
@@ -280,18 +279,18 @@ fn an_agent_that_is_emptied_keeps_what_is_reserved_there_for_its_owner() {
 }
 
 #[test]
-fn why_says_how_many_of_a_gang_have_a_place_and_for_whom_room_is_held_back() {
+fn why_reports_how_many_of_a_gang_fit_and_for_whom_capacity_is_reserved() {
     let mut leader = Leader::new();
     let until = leader.world.now.0 + 5000;
     one_in_the_way(&mut leader, until);
     offers(&mut leader);
-    let told = |namespace: &str| -> BTreeMap<String, String> {
+    let reported = |namespace: &str| -> BTreeMap<String, String> {
         let (world, key) = (&leader.world, service_in(namespace, "web"));
         let lines = explain_object(&world.state, &leader.memory, &key, world.now).unwrap();
         let lines = lines.into_iter();
         lines.map(|line| (line.reason, line.message)).collect()
     };
-    let (a, b) = (told("a"), told("b"));
+    let (a, b) = (reported("a"), reported("b"));
     assert!(a["Gang"].ends_with("3 of 4 fit"), "{a:?}");
     assert!(
         a["RoomHeldBack"].contains("for it, for up to 5 s more"),
@@ -309,7 +308,7 @@ fn why_says_how_many_of_a_gang_have_a_place_and_for_whom_room_is_held_back() {
 }
 
 #[test]
-fn on_a_full_cluster_a_gang_is_not_told_what_would_let_one_task_start() {
+fn on_a_full_cluster_a_gang_gets_no_hint_for_a_single_task() {
     let mut leader = Leader::new();
     let agent = leader.world.agent(2, 1024);
     let busy = service_in("busy", "web");
@@ -318,22 +317,22 @@ fn on_a_full_cluster_a_gang_is_not_told_what_would_let_one_task_start() {
     want(&mut leader, "a", 1, 2, gang(2, 0));
     let (world, key) = (&leader.world, service_in("a", "web"));
     let lines = explain_object(&world.state, &leader.memory, &key, world.now).unwrap();
-    let (reason, told) = (&lines[0].reason, &lines[0].message);
+    let (reason, reported) = (&lines[0].reason, &lines[0].message);
     assert_eq!(reason, "Gang");
-    assert!(told.contains("0 of 2 fit; none of"), "{told}");
-    assert!(!told.contains("would start"), "{told}");
+    assert!(reported.contains("0 of 2 fit; none of"), "{reported}");
+    assert!(!reported.contains("would start"), "{reported}");
 }
 
 #[test]
-fn why_names_the_limit_that_leaves_room_for_a_part_of_a_gang() {
+fn why_names_the_limit_that_admits_only_part_of_a_gang() {
     let mut leader = Leader::new();
     leader.world.agent(8, 1024);
     allow(&mut leader.world, "a", json!({"limit": {"cpus": "4"}}));
     want(&mut leader, "a", 1, 6, gang(6, 0));
     let state = &leader.world.state;
     let why = kelson_scheduling::explain::explain_demand(state, &state.seats[&seat("a")].demand[0]);
-    let told = "of its quota of 4 cpus, and they need 6 cpus";
-    assert!(why.message.ends_with(told), "{}", why.message);
+    let message = "of its quota of 4 cpus, and they need 6 cpus";
+    assert!(why.message.ends_with(message), "{}", why.message);
 }
 
 /// The longest time that a task of a scene runs, in steps.
@@ -367,8 +366,8 @@ impl Scene {
         scene
     }
 
-    /// Lets a second go by, in which tasks end, and then everybody take what there is. Tells how
-    /// many tasks each namespace has started.
+    /// Advances one second, in which tasks end, and then lets every seat take its offers. Returns
+    /// how many tasks each namespace has started.
     fn pass(&mut self) -> BTreeMap<String, u32> {
         self.step += 1;
         self.leader.world.wait(1000);
@@ -397,7 +396,7 @@ impl Scene {
         panic!("there is no end of rounds");
     }
 
-    /// Launches all that a turn is offered, which must be enough to begin with, and must have room.
+    /// Launches all that a turn is offered, which must be enough to start with, and must fit.
     fn take(&mut self, turn: &PlannedTurn) -> u32 {
         let count = tasks(turn);
         if count == 0 {
@@ -409,9 +408,9 @@ impl Scene {
         assert!(count >= wanted, "{id} is offered {count} of {wanted}");
         let operations = launches(&self.leader, turn);
         let first = self.leader.world.state.last_task.0 + 1;
-        self.leader.count(turn, |wish| {
-            wish.operations = operations;
-            wish.demand = (*id != seat("small")).then(Vec::new);
+        self.leader.count(turn, |request| {
+            request.operations = operations;
+            request.demand = (*id != seat("small")).then(Vec::new);
         });
         let state = &self.leader.world.state;
         assert_eq!(*state.seats[id].refusals, []);
@@ -432,7 +431,7 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(16))]
 
     #[test]
-    fn gangs_start_whole_and_none_waits_for_ever_for_another_or_for_small_tasks(
+    fn gangs_start_whole_and_none_starves_behind_another_or_behind_small_tasks(
         gangs in prop::collection::vec((1u32..=6, 1u64..=2), 1..4),
         lives in lives(),
     ) {
@@ -441,7 +440,7 @@ proptest! {
             want(&mut scene.leader, namespace, *cpus, *min, gang(*min, u64::MAX));
         }
         let mut waiting = gangs.len();
-        // For each, one agent after the other is emptied; then nothing is held back for a while.
+        // For each, one agent after the other is emptied; then nothing is reserved for a while.
         for _ in 0..gangs.len() * 5 * LONGEST {
             let started = scene.pass();
             waiting -= started.keys().filter(|namespace| *namespace != "small").count();

@@ -1,4 +1,4 @@
-//! Namespaces that manifests declare: what their limits keep from starting, and what is said of it.
+//! Declared namespaces: what their limits block, and how that is reported.
 
 use kelson_model::access::Role;
 use kelson_model::code::Code;
@@ -37,7 +37,7 @@ fn limit(cpus: u64) -> Value {
     json!({"limit": {"cpus": cpus.to_string()}})
 }
 
-/// Launches a task of one cpu, or says why it is refused.
+/// Launches a task of one CPU, or returns why it is refused.
 pub(crate) fn try_launch(
     world: &mut World,
     key: &ObjectKey,
@@ -51,7 +51,7 @@ pub(crate) fn try_launch(
 }
 
 #[test]
-fn a_limit_holds_for_all_below_and_is_said_where_it_refuses() {
+fn a_limit_covers_all_child_namespaces_and_is_named_in_a_refusal() {
     let mut world = World::new();
     let agent = world.agent(10, 4096);
     declare(&mut world, "shop", limit(2));
@@ -72,7 +72,7 @@ fn a_limit_holds_for_all_below_and_is_said_where_it_refuses() {
 }
 
 #[test]
-fn where_a_limit_is_lowered_below_use_nothing_starts_and_it_is_said() {
+fn a_limit_lowered_below_usage_blocks_starts_and_is_reported() {
     let mut world = World::new();
     let agent = world.agent(10, 4096);
     let key = service_in("shop/checkout", "web");
@@ -85,14 +85,14 @@ fn where_a_limit_is_lowered_below_use_nothing_starts_and_it_is_said() {
     assert_eq!(health(&world), Health::Healthy);
     declare(&mut world, "shop", limit(1));
     assert_eq!(health(&world), Health::Degraded);
-    let told = "namespace shop uses 2 cpus, which exceeds its quota of 1 cpus: no task starts there until usage drops";
+    let message = "namespace shop uses 2 cpus, which exceeds its quota of 1 cpus: no task starts there until usage drops";
     assert_eq!(
         try_launch(&mut world, &key, 2, agent).as_deref(),
-        Some(told)
+        Some(message)
     );
     let memory = RoundMemory::default();
     let why = explain_object(&world.state, &memory, &shop, world.now).unwrap();
-    assert_eq!((&*why[0].reason, &*why[0].message), ("Limit", told));
+    assert_eq!((&*why[0].reason, &*why[0].message), ("Limit", message));
     let none = Resources::default();
     assert!(explain_quota(&world.state, &key.namespace, &none).is_some());
     // What no manifest declares has no limit.
@@ -102,7 +102,7 @@ fn where_a_limit_is_lowered_below_use_nothing_starts_and_it_is_said() {
 }
 
 #[test]
-fn a_namespace_is_there_as_long_as_something_stands_in_it_or_a_manifest_declares_it() {
+fn a_namespace_exists_while_it_has_objects_or_a_manifest_declares_it() {
     let mut world = World::new();
     let agent = world.agent(4, 1024);
     let is_there = |world: &World, expected: &[&str]| {
@@ -127,7 +127,7 @@ fn a_namespace_is_there_as_long_as_something_stands_in_it_or_a_manifest_declares
 }
 
 #[test]
-fn a_limit_that_is_full_of_volumes_without_an_owner_says_so() {
+fn a_limit_filled_by_orphaned_volumes_is_reported() {
     let mut world = World::new();
     let agent = world.agent(4, 1024);
     let key = service_in("shop/data", "db");
@@ -141,13 +141,13 @@ fn a_limit_that_is_full_of_volumes_without_an_owner_says_so() {
     assert!(full.ends_with("a task needs 200Mi disk"), "{full}");
     world.commit(Vec::new(), vec![key]);
     world.say(task, TaskState::Killed);
-    let told = format!("{full}; orphaned volumes use 200Mi of that: ");
+    let text_line = format!("{full}; orphaned volumes use 200Mi of that: ");
     let message = why(&world).message;
-    assert!(message.starts_with(&told), "{message}");
+    assert!(message.starts_with(&text_line), "{message}");
 }
 
 #[test]
-fn what_is_set_by_hand_is_in_force_and_drift_and_what_says_nothing_is_refused() {
+fn a_manual_change_applies_and_is_drift_and_an_empty_one_is_refused() {
     let mut world = World::new();
     declare(&mut world, "shop", json!({"weight": 2}));
     let shop = declaring("shop");
@@ -173,7 +173,7 @@ fn what_is_set_by_hand_is_in_force_and_drift_and_what_says_nothing_is_refused() 
 }
 
 #[test]
-fn by_hand_no_more_is_guaranteed_than_there_is_to_give_and_what_is_too_much_may_be_lowered() {
+fn a_manual_guarantee_cannot_exceed_the_available_amount_and_an_excess_may_be_lowered() {
     let mut world = World::new();
     let sure = |cpus: &str| json!({"guarantee": {"cpus": cpus}});
     for (path, cpus) in [("shop", "10"), ("shop/a", "4"), ("shop/b", "6")] {
@@ -182,9 +182,10 @@ fn by_hand_no_more_is_guaranteed_than_there_is_to_give_and_what_is_too_much_may_
     let set = |world: &mut World, path: &str, cpus: &str| {
         world.set_by_hand(&declaring(path), "/spec/guarantee/cpus", json!(cpus))
     };
-    let told = "namespace shop is guaranteed 10 cpus, but the guarantees within it total 11 cpus";
+    let message =
+        "namespace shop is guaranteed 10 cpus, but the guarantees within it total 11 cpus";
     let refusal = refused(set(&mut world, "shop/a", "5"));
-    assert!(refusal.message.ends_with(told), "{refusal}");
+    assert!(refusal.message.ends_with(message), "{refusal}");
     assert_eq!(refusal.code, Code::UnsettableField);
     refused(set(&mut world, "shop", "9"));
     refused(world.set_by_hand(&declaring("shop"), "/spec/limit", json!({"cpus": "9"})));
@@ -196,7 +197,7 @@ fn by_hand_no_more_is_guaranteed_than_there_is_to_give_and_what_is_too_much_may_
 }
 
 #[test]
-fn what_a_namespace_may_hold_is_for_whoever_administers_the_one_around_it() {
+fn only_an_administrator_of_the_parent_sets_the_limits_of_a_namespace() {
     let world = World::new();
     let wanted = |path: &str| {
         let set = SetField {
@@ -215,7 +216,7 @@ fn what_a_namespace_may_hold_is_for_whoever_administers_the_one_around_it() {
 }
 
 #[test]
-fn nothing_is_in_force_before_every_member_knows_it() {
+fn nothing_takes_effect_before_every_member_supports_it() {
     let mut world = World::at(1);
     let agent = world.agent(10, 4096);
     let key = service_in("shop", "web");
@@ -227,7 +228,7 @@ fn nothing_is_in_force_before_every_member_knows_it() {
 }
 
 #[test]
-fn whoever_waits_for_a_limit_is_offered_room_once_it_is_raised() {
+fn a_demand_blocked_by_a_limit_gets_an_offer_once_it_is_raised() {
     let mut leader = Leader::new();
     let agent = leader.world.agent(10, 4096);
     declare(&mut leader.world, "shop", limit(2));
@@ -237,10 +238,10 @@ fn whoever_waits_for_a_limit_is_offered_room_once_it_is_raised() {
         let turn = leader.one();
         assert_eq!(offered(&turn), [(agent, offer)]);
         let workload = turn.request.offers[0].workload;
-        leader.count(&turn, |wish| {
+        leader.count(&turn, |request| {
             let slots = 0..offer;
             let ops = slots.map(|slot| alone(launch(workload, 1, slot + 10 * offer, agent)));
-            wish.operations = ops.collect();
+            request.operations = ops.collect();
         });
         leader.settle();
     }

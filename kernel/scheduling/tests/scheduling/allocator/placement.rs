@@ -1,4 +1,4 @@
-//! Placement: where the tasks of a template are offered room, by its constraints and preferences.
+//! Placement: which agents are offered for a template, by its constraints and preferences.
 
 use std::collections::BTreeMap;
 
@@ -18,7 +18,7 @@ use crate::support::world::{
     service_in, spec, with_volume,
 };
 
-/// Machines `m0`, `m1`, … of four cpus in these zones; a zone without a name is none.
+/// Agents `m0`, `m1`, … of four CPUs in these zones; an empty name means no zone.
 fn with_zones(zones: &[&str]) -> Leader {
     let mut leader = Leader::new();
     for (at, zone) in zones.iter().enumerate() {
@@ -59,7 +59,7 @@ fn some(count: u32) -> Demand {
     demand(1, WorkloadId(0), 0, count)
 }
 
-/// How many tasks are offered room on each agent, by its place among them.
+/// How many tasks fit the offer of each agent, by its index.
 fn by_agent(leader: &mut Leader) -> BTreeMap<u64, u32> {
     let mut counts = BTreeMap::new();
     for turn in &leader.plan().turns {
@@ -96,7 +96,7 @@ fn agents_have_the_attributes_that_are_asked_for() {
 }
 
 #[test]
-fn what_is_said_of_all_tasks_holds_across_the_rows_of_a_demand() {
+fn constraints_on_all_tasks_hold_across_the_rows_of_a_demand() {
     let mut leader = with_zones(&["a", "a", "b"]);
     let (name, spec) = placed(
         "web",
@@ -113,7 +113,7 @@ fn what_is_said_of_all_tasks_holds_across_the_rows_of_a_demand() {
 }
 
 #[test]
-fn why_says_how_many_agents_each_reason_rules_out() {
+fn why_reports_how_many_agents_each_reason_rules_out() {
     let mut leader = with_zones(&["a", "b", "b", "a", "a"]);
     let full = service("full");
     leader.world.serve(&full, spec("a", 4));
@@ -147,22 +147,22 @@ fn why_names_the_zone_that_is_full() {
             world.launch(&service("full"), u32::try_from(slot).unwrap(), AgentId(2));
         }
         let why = explain_demand(&world.state, &demand(1, workload, 1, 1));
-        let told = "; the next one has to go to zone b, where no agent has enough free capacity";
-        assert!(why.message.contains(told), "{}", why.message);
+        let message = "; the next one has to go to zone b, where no agent has enough free capacity";
+        assert!(why.message.contains(message), "{}", why.message);
     }
 }
 
 #[test]
-fn why_says_that_a_workload_to_be_with_is_not_there_or_has_no_task() {
+fn why_reports_an_affinity_target_that_is_missing_or_has_no_task() {
     let mut world = with_zones(&["a"]).world;
     let with = one(json!({"attribute": "zone", "with": "Service/db"}));
     let workload = world.serve(&service("web"), placed("web", "a", with).1);
-    for told in [
+    for reported in [
         "; there is no Service/db in namespace default",
         "; Service/db has no task",
     ] {
         let why = explain_demand(&world.state, &demand(1, workload, 1, 1));
-        assert!(why.message.ends_with(told), "{}", why.message);
+        assert!(why.message.ends_with(reported), "{}", why.message);
         world.serve(&service("db"), spec("a", 1));
     }
 }
@@ -190,7 +190,7 @@ fn a_value_has_no_more_tasks_than_it_may() {
 }
 
 #[test]
-fn tasks_of_one_cluster_go_where_there_is_room_for_all() {
+fn tasks_of_one_cluster_go_where_all_fit() {
     let zones = ["a", "b", "b", "c", "c", "c"];
     let same = json!({"attribute": "zone", "cluster": true});
     let offers = offers_for(&zones, 7, one(same.clone()));
@@ -199,13 +199,13 @@ fn tasks_of_one_cluster_go_where_there_is_room_for_all() {
         offers.iter().all(|(at, _)| (1..3).contains(at)),
         "{offers:?}"
     );
-    // Where no value has room for all, the one with most has what fits.
+    // If no value fits all, the one with the most capacity gets what fits.
     let offers = offers_for(&zones, 20, one(same));
     assert_eq!(offers, [(3, 4), (4, 4), (5, 4)]);
 }
 
 #[test]
-fn a_cluster_goes_where_the_other_constraints_leave_room_for_all() {
+fn a_cluster_goes_where_the_other_constraints_let_all_fit() {
     let constraints = json!({"constraints": [
         {"attribute": "zone", "cluster": true}, {"attribute": "machine", "unique": true},
     ]});
@@ -233,7 +233,7 @@ fn the_first_task_of_a_new_version_goes_where_all_of_its_cluster_can_follow() {
 }
 
 #[test]
-fn tasks_are_even_over_the_values_and_one_without_room_holds_the_others() {
+fn tasks_are_spread_evenly_and_a_full_value_blocks_the_others() {
     let even = json!({"attribute": "zone", "groupBy": 1});
     let offers = offers_for(&["a", "a", "a", "b"], 6, one(even.clone()));
     let of_b: u32 = offers
@@ -242,13 +242,13 @@ fn tasks_are_even_over_the_values_and_one_without_room_holds_the_others() {
         .map(|(_, n)| n)
         .sum();
     assert_eq!((offers.iter().map(|(_, n)| n).sum::<u32>(), of_b), (6, 3));
-    // Zone b has room for four.
+    // Zone b fits four.
     let offers = offers_for(&["a", "a", "a", "b"], 12, one(even));
     assert_eq!(offers.iter().map(|(_, n)| n).sum::<u32>(), 9);
 }
 
 #[test]
-fn a_zone_that_is_drained_does_not_hold_the_others() {
+fn a_drained_zone_does_not_block_the_others() {
     let mut leader = with_zones(&["a", "b", "c"]);
     let even = one(json!({"attribute": "zone", "groupBy": 1}));
     let (name, web) = placed("web", "a", even);
@@ -267,7 +267,7 @@ fn a_zone_that_is_drained_does_not_hold_the_others() {
 }
 
 #[test]
-fn a_zone_that_will_not_do_is_no_reason_to_wait_for_another() {
+fn an_ineligible_zone_is_no_reason_to_wait_for_another() {
     let mut leader = with_zones(&["a", "b", "c"]);
     let (name, web) = placed(
         "web",
@@ -294,9 +294,9 @@ fn unique_counts_the_tasks_of_every_version() {
         .map(|(slot, (agent, _))| alone(launch(workload, 1, slot, agent)))
         .collect();
     assert_eq!(launches.len(), 2);
-    leader.count(&turn, |wish| {
-        wish.operations = launches;
-        wish.demand = Some(vec![demand(1, workload, 1, 1)]);
+    leader.count(&turn, |request| {
+        request.operations = launches;
+        request.demand = Some(vec![demand(1, workload, 1, 1)]);
     });
     assert_eq!(by_agent(&mut leader), BTreeMap::new());
     want(&mut leader, placed("web", "b", unique), some(1));
@@ -378,7 +378,7 @@ fn tasks_go_to_or_keep_away_from_those_of_another_workload() {
 }
 
 #[test]
-fn whoever_waits_for_a_task_of_another_framework_is_offered_its_agent_once_it_is_there() {
+fn a_demand_with_affinity_to_a_task_of_another_framework_gets_an_offer_once_that_exists() {
     let mut leader = with_zones(&["a", "a"]);
     let caches = InstallFramework {
         key: ObjectKey::new("Framework", ns("default"), "caches"),
@@ -410,9 +410,9 @@ fn whoever_waits_for_a_task_of_another_framework_is_offered_its_agent_once_it_is
     counted(leader.world.apply(Command::CommitTurn(turn)));
     let turn = leader.one();
     let offers = offered(&turn);
-    leader.count(&turn, |wish| {
-        wish.operations = vec![alone(launch(cache, 1, 0, offers[0].0))];
-        wish.demand = Some(Vec::new());
+    leader.count(&turn, |request| {
+        request.operations = vec![alone(launch(cache, 1, 0, offers[0].0))];
+        request.demand = Some(Vec::new());
     });
     let round = leader.plan();
     let mut turns = round.turns.iter();
@@ -421,7 +421,7 @@ fn whoever_waits_for_a_task_of_another_framework_is_offered_its_agent_once_it_is
 }
 
 #[test]
-fn whoever_has_come_since_an_agent_was_offered_keeps_a_task_from_it() {
+fn a_task_placed_since_an_offer_makes_a_conflicting_launch_fail() {
     let mut leader = with_zones(&["a", "a"]);
     let without = json!({"attribute": "machine", "without": "Service/db"});
     let (name, web) = placed("web", "a", one(without));
@@ -511,7 +511,7 @@ fn packed_tasks_fill_one_agent_after_the_other() {
 }
 
 #[test]
-fn who_wants_to_choose_is_offered_more_agents_of_what_nobody_else_wants() {
+fn a_seat_that_wants_a_choice_is_offered_more_agents_from_uncontended_capacity() {
     let offers_beside = |others: u32| -> Vec<u32> {
         let mut leader = with_zones(&["a"; 4]);
         leader.wanting("shop", others);
@@ -527,12 +527,12 @@ fn who_wants_to_choose_is_offered_more_agents_of_what_nobody_else_wants() {
         offers.map(|(_, count)| count).collect()
     };
     assert_eq!(offers_beside(1), [1, 1, 1]);
-    // There is room for 16.
+    // There is capacity for 16.
     assert_eq!(offers_beside(15), [1]);
 }
 
 #[test]
-fn what_is_said_of_all_tasks_together_leaves_no_choice() {
+fn a_constraint_on_all_tasks_together_leaves_no_choice() {
     let mut leader = with_zones(&["a"; 4]);
     let unique = one(json!({"attribute": "zone", "unique": true}));
     let choosing = Demand {

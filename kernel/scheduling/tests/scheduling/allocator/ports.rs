@@ -1,5 +1,5 @@
-//! Ports that something else on an agent's machine has, and machines that can start no task: what
-//! becomes of a task that is refused so, and what is tried next.
+//! Ports that another process on the node uses, and nodes that can start no task: what happens to a
+//! task that is refused for that, and what is tried next.
 
 use kelson_model::id::TaskId;
 use kelson_model::task::{Exit, ExitCause, TaskState};
@@ -28,7 +28,7 @@ fn refuse(world: &mut World, task: TaskId, cause: ExitCause, taken_ports: Vec<u1
 }
 
 #[test]
-fn a_try_that_found_its_ports_taken_is_no_attempt_of_the_program() {
+fn a_port_conflict_does_not_count_as_an_attempt() {
     let mut world = World::new();
     let agent = world.agent(4, 1024);
     let ported = with_ports(spec("a", 1), json!([{"name": "http"}]));
@@ -61,7 +61,7 @@ fn a_try_that_found_its_ports_taken_is_no_attempt_of_the_program() {
 }
 
 #[test]
-fn a_machine_that_can_start_no_task_says_nothing_of_the_program_and_is_passed_over_for_a_while() {
+fn an_unfit_node_does_not_count_against_the_task_and_is_skipped_for_a_while() {
     let mut leader = Leader::new();
     let (large, small) = (leader.world.agent(8, 1024), leader.world.agent(2, 1024));
     let workload = leader.world.serve(&service("web"), spec("a", 3));
@@ -87,7 +87,7 @@ fn a_machine_that_can_start_no_task_says_nothing_of_the_program_and_is_passed_ov
 }
 
 #[test]
-fn a_port_that_a_task_of_the_agent_holds_is_nothing_strange() {
+fn a_port_held_by_a_task_of_the_agent_is_not_foreign() {
     let mut world = World::new();
     let agent = world.agent(4, 1024);
     let ported = with_ports(spec("a", 2), json!([{"name": "http"}]));
@@ -102,7 +102,7 @@ fn a_port_that_a_task_of_the_agent_holds_is_nothing_strange() {
 }
 
 #[test]
-fn an_agent_whose_port_somebody_else_has_is_shown_only_where_there_is_no_other() {
+fn an_agent_with_a_port_conflict_is_offered_only_as_a_last_resort() {
     let mut leader = Leader::new();
     let (large, small) = (leader.world.agent(8, 1024), leader.world.agent(2, 1024));
     let fixed = with_ports(spec("a", 3), json!([{"name": "http", "port": 20_001}]));
@@ -123,7 +123,7 @@ fn an_agent_whose_port_somebody_else_has_is_shown_only_where_there_is_no_other()
 }
 
 #[test]
-fn tries_for_taken_ports_push_out_nothing_of_the_program_and_are_told_once() {
+fn port_conflicts_displace_no_failure_of_the_task_and_are_reported_once() {
     let mut world = World::new();
     let agent = world.agent(4, 1024);
     let ported = with_ports(spec("a", 1), json!([{"name": "http", "port": 8080}]));
@@ -143,9 +143,9 @@ fn tries_for_taken_ports_push_out_nothing_of_the_program_and_are_told_once() {
         }
         ran[3] = task;
     }
-    let told = world.state.events.iter().skip(before);
-    let told: Vec<&str> = told.map(|event| event.reason.as_str()).collect();
-    assert_eq!(told, ["TaskLaunched", "TaskEnded"]);
+    let reported = world.state.events.iter().skip(before);
+    let reported: Vec<&str> = reported.map(|event| event.reason.as_str()).collect();
+    assert_eq!(reported, ["TaskLaunched", "TaskEnded"]);
     let kept: Vec<TaskId> = world
         .state
         .tasks_of(workload)

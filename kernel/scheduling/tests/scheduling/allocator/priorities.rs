@@ -10,7 +10,7 @@ use serde_json::{Value, json};
 use crate::leader::{Leader, offered};
 use crate::support::world::{World, counted, demand, desired, ns, refused, seat, service_in, spec};
 
-/// Lets all members know of priorities, and says what a namespace at the top may use.
+/// Enables priorities on all members, and sets the maximum of a top-level namespace.
 pub(crate) fn allow(world: &mut World, namespace: &str, spec: Value) {
     let key = ObjectKey::new(NAMESPACE, ns("default"), namespace);
     world.commit(vec![desired(&key, spec)], Vec::new());
@@ -68,7 +68,7 @@ fn higher_priorities_are_served_first_and_a_fair_share_counts_among_equals() {
 }
 
 #[test]
-fn a_priority_counts_as_far_as_the_namespace_may_use_it_and_at_once_where_that_changes() {
+fn a_priority_is_capped_by_its_namespace_and_follows_changes_immediately() {
     let mut world = World::new();
     allow(&mut world, "shop", json!({"maxPriority": 100}));
     let workload = want(&mut world, "shop", 1, 500);
@@ -83,7 +83,7 @@ fn a_priority_counts_as_far_as_the_namespace_may_use_it_and_at_once_where_that_c
 }
 
 #[test]
-fn a_priority_is_not_raised_by_hand_beyond_what_is_allowed() {
+fn a_manual_change_cannot_raise_a_priority_beyond_the_maximum() {
     let mut world = World::new();
     allow(&mut world, "shop", json!({"maxPriority": 100}));
     let key = service_in("shop", "web");
@@ -96,7 +96,7 @@ fn a_priority_is_not_raised_by_hand_beyond_what_is_allowed() {
         "priority 501 exceeds the maximum for namespace shop, which is 100"
     );
     refused(set("/spec/priority", json!(1001)));
-    // What it has already is in nobody's way.
+    // The value that it already has blocks nothing.
     for (path, value) in [("/spec/instances", 2), ("/spec/priority", 100)] {
         assert!(set(path, json!(value)).refused().is_none());
     }

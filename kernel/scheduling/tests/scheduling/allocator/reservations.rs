@@ -1,4 +1,4 @@
-//! Reservations: who gets the room, how long it is kept, and what is said of it.
+//! Reservations: which namespace gets the capacity, for how long, and how that is reported.
 
 use kelson_model::access::Role;
 use kelson_model::agent::AgentState;
@@ -36,14 +36,14 @@ fn keepers(world: &World) -> Vec<AgentId> {
     keepers.map(|agent| agent.id).collect()
 }
 
-/// How well the namespace `shop` does, and what is said of it.
+/// The health of the namespace `shop`, and its message.
 fn health(world: &World) -> (Health, String) {
     let status = object_status(&world.state, &world.object(&declaring("shop")));
     (status.health, status.message.unwrap_or_default())
 }
 
 #[test]
-fn what_is_reserved_is_offered_to_its_namespace_alone() {
+fn reserved_capacity_is_offered_only_to_its_namespace() {
     let mut leader = Leader::new();
     let [first, second] = [(); 2].map(|()| leader.world.agent(4, 4096));
     declare(&mut leader.world, "shop", reserving(3, 1));
@@ -52,11 +52,11 @@ fn what_is_reserved_is_offered_to_its_namespace_alone() {
     let turn = leader.one();
     assert_eq!(offered(&turn), [(first, 1), (second, 4)]);
     let workload = turn.request.offers[0].workload;
-    leader.count(&turn, |wish| {
+    leader.count(&turn, |request| {
         let agents = [first, second, second, second, second];
         let ops = (0..).zip(agents);
         let ops = ops.map(|(slot, agent)| alone(launch(workload, 1, slot, agent)));
-        wish.operations = ops.collect();
+        request.operations = ops.collect();
     });
     leader.settle();
     leader.wanting("shop/checkout", 8);
@@ -64,7 +64,7 @@ fn what_is_reserved_is_offered_to_its_namespace_alone() {
 }
 
 #[test]
-fn tasks_take_what_is_reserved_for_them_before_what_is_open_to_all() {
+fn tasks_use_reserved_capacity_before_shared_capacity() {
     let offers_in = |namespace: &str| {
         let mut leader = Leader::new();
         leader.world.agent(4, 4096);
@@ -80,7 +80,7 @@ fn tasks_take_what_is_reserved_for_them_before_what_is_open_to_all() {
 }
 
 #[test]
-fn of_a_large_workload_an_agent_takes_its_share_at_once_but_no_more_than_is_reserved_there() {
+fn an_agent_takes_its_share_of_a_large_workload_in_one_offer_up_to_its_reservation() {
     let agents_of = |reserved: u64| {
         let mut leader = Leader::new();
         for _ in 0..60 {
@@ -96,7 +96,7 @@ fn of_a_large_workload_an_agent_takes_its_share_at_once_but_no_more_than_is_rese
 }
 
 #[test]
-fn packed_tasks_go_to_the_fullest_agent_that_keeps_room_for_them() {
+fn packed_tasks_go_to_the_fullest_agent_with_a_reservation_for_them() {
     let mut leader = Leader::new();
     let [_, second] = [(); 2].map(|()| leader.world.agent(4, 4096));
     declare(&mut leader.world, "shop", reserving(3, 2));
@@ -116,7 +116,7 @@ fn packed_tasks_go_to_the_fullest_agent_that_keeps_room_for_them() {
 }
 
 #[test]
-fn tasks_that_are_even_over_zones_take_first_what_is_reserved_in_each() {
+fn tasks_spread_over_zones_use_the_reservation_in_each_first() {
     let mut leader = Leader::new();
     let machines = [("db0", "a"), ("web0", "a"), ("db1", "b"), ("web1", "b")];
     let agents = machines.map(|(name, zone)| {
@@ -126,9 +126,9 @@ fn tasks_that_are_even_over_zones_take_first_what_is_reserved_in_each() {
         description.attributes.extend([zone]);
         leader.world.attach(description)
     });
-    let mut wish = reserving(3, 2);
-    wish["reservations"][0]["constraints"] = json!([{"attribute": "machine", "like": "db*"}]);
-    declare(&mut leader.world, "shop", wish);
+    let mut requested = reserving(3, 2);
+    requested["reservations"][0]["constraints"] = json!([{"attribute": "machine", "like": "db*"}]);
+    declare(&mut leader.world, "shop", requested);
     let mut even = spec("a", 7);
     even["placement"] = json!({"constraints": [{"attribute": "zone", "groupBy": 1}]});
     let workload = leader.world.serve(&service_in("shop", "web"), even);
@@ -163,7 +163,7 @@ fn a_task_that_takes_less_than_its_template_asks_for_leaves_the_rest_reserved() 
 }
 
 #[test]
-fn a_reservation_outlives_all_but_the_word_that_its_agent_is_gone_or_its_manifest() {
+fn a_reservation_ends_only_when_its_agent_is_declared_gone_or_its_manifest_is_removed() {
     let mut world = World::new();
     let [first, second] = [(); 2].map(|()| world.agent(4, 4096));
     declare(&mut world, "shop", reserving(3, 1));
@@ -186,12 +186,12 @@ fn a_reservation_outlives_all_but_the_word_that_its_agent_is_gone_or_its_manifes
 }
 
 #[test]
-fn where_too_few_agents_will_do_it_is_said_and_the_next_one_is_taken() {
+fn too_few_eligible_agents_are_reported_and_the_next_one_is_taken() {
     let mut world = World::new();
     let first = world.agent(4, 4096);
-    let mut wish = reserving(3, 2);
-    wish["reservations"][0]["constraints"] = json!([{"attribute": "machine", "like": "m*"}]);
-    declare(&mut world, "shop", wish);
+    let mut spec = reserving(3, 2);
+    spec["reservations"][0]["constraints"] = json!([{"attribute": "machine", "like": "m*"}]);
+    declare(&mut world, "shop", spec);
     let lacking = "1 of 2 agents reserve 3 cpus for it (db)";
     assert_eq!(health(&world).0, Health::Degraded);
     assert!(
@@ -214,15 +214,15 @@ fn why_names_the_agents_of_each_reservation_and_what_each_lacks() {
     let mut world = World::new();
     world.agent(4, 4096);
     let ssd = json!([{"attribute": "disk", "is": "ssd"}]);
-    let wishes = json!({"reservations": [
+    let requests = json!({"reservations": [
         {"name": "db", "agents": 2, "resources": {"cpus": "2"}},
         {"name": "fast", "constraints": ssd, "resources": {"cpus": "2"}},
         {"name": "large", "resources": {"cpus": "3"}},
     ]});
-    declare(&mut world, "shop", wishes);
+    declare(&mut world, "shop", requests);
     let (memory, key) = (RoundMemory::default(), declaring("shop"));
     let lines = explain_object(&world.state, &memory, &key, world.now).unwrap();
-    let said = |reason: &str| {
+    let reported = |reason: &str| {
         let found = lines.iter().find(|line| line.reason == reason);
         found.unwrap().message.clone()
     };
@@ -231,12 +231,15 @@ fn why_names_the_agents_of_each_reservation_and_what_each_lacks() {
         "0 of 1 agent reserve 2 cpus for it (fast): no agent that accepts tasks meets `disk is ssd`",
         "0 of 1 agent reserve 3 cpus for it (large): no agent that accepts tasks is large enough, given its existing reservations",
     ];
-    assert_eq!(said("Reservation"), lacks.join("; "));
-    assert_eq!(said("Kept"), "reservation db has 2 cpus on agt_1 (machine)");
+    assert_eq!(reported("Reservation"), lacks.join("; "));
+    assert_eq!(
+        reported("Kept"),
+        "reservation db has 2 cpus on agt_1 (machine)"
+    );
 }
 
 #[test]
-fn what_one_namespace_gives_up_is_reserved_for_another_that_lacks_it() {
+fn capacity_that_one_namespace_releases_is_reserved_for_another_that_lacks_it() {
     let mut world = World::new();
     world.agent(4, 4096);
     declare(&mut world, "data", reserving(3, 1));
@@ -247,7 +250,8 @@ fn what_one_namespace_gives_up_is_reserved_for_another_that_lacks_it() {
 }
 
 #[test]
-fn an_agent_that_comes_back_with_less_than_it_keeps_is_named_and_left_with_the_next_manifest() {
+fn an_agent_that_returns_with_less_than_its_reservation_is_named_and_dropped_by_the_next_manifest()
+{
     let mut world = World::new();
     let [small, other] = [(); 2].map(|()| world.agent(4, 4096));
     declare(&mut world, "shop", reserving(3, 1));
@@ -261,15 +265,19 @@ fn an_agent_that_comes_back_with_less_than_it_keeps_is_named_and_left_with_the_n
     }));
     assert_eq!(keepers(&world), [small]);
     assert_eq!(health(&world).0, Health::Degraded);
-    let told = format!("{small} came back with 2 cpus");
-    assert!(health(&world).1.starts_with(&told), "{:?}", health(&world));
+    let message = format!("{small} came back with 2 cpus");
+    assert!(
+        health(&world).1.starts_with(&message),
+        "{:?}",
+        health(&world)
+    );
     declare(&mut world, "shop", reserving(4, 1));
     assert_eq!(keepers(&world), [other]);
     assert_eq!(health(&world).0, Health::Healthy);
 }
 
 #[test]
-fn what_others_hold_stays_theirs_and_is_kept_once_it_comes_free() {
+fn capacity_that_others_use_is_reserved_once_it_is_free() {
     let mut world = World::new();
     let agent = world.agent(4, 4096);
     let [data, shop] = ["data", "shop"].map(|it| service_in(it, "web"));
@@ -281,8 +289,8 @@ fn what_others_hold_stays_theirs_and_is_kept_once_it_comes_free() {
     assert!(try_launch(&mut world, &data, 3, agent).is_some());
     let why = explain_demand(&world.state, &demand(1, workload, 1, 1));
     assert_eq!(why.reason, "Reserved");
-    let told = format!("the capacity on {agent} is reserved for namespace shop");
-    assert!(why.message.ends_with(&told), "{}", why.message);
+    let message = format!("the capacity on {agent} is reserved for namespace shop");
+    assert!(why.message.ends_with(&message), "{}", why.message);
     for task in &tasks[..2] {
         world.say(*task, TaskState::Finished);
     }
@@ -294,22 +302,27 @@ fn what_others_hold_stays_theirs_and_is_kept_once_it_comes_free() {
 }
 
 #[test]
-fn who_finds_no_room_is_told_of_what_is_reserved_there_for_others() {
+fn an_unplaced_demand_is_informed_of_reservations_for_others() {
     let mut world = World::new();
     let agent = world.agent(1, 4096);
     declare(&mut world, "shop", reserving(1, 1));
     let [data, shop] = ["data", "shop"].map(|it| world.serve(&service_in(it, "web"), spec("a", 2)));
     world.launch(&service_in("shop", "web"), 0, agent);
-    let told = format!("the capacity on {agent} is reserved for namespace shop");
-    for (workload, is_told) in [(data, true), (shop, false)] {
+    let message = format!("the capacity on {agent} is reserved for namespace shop");
+    for (workload, is_reported) in [(data, true), (shop, false)] {
         let why = explain_demand(&world.state, &demand(1, workload, 1, 1));
         assert_eq!(why.reason, "NoRoom");
-        assert_eq!(why.message.ends_with(&told), is_told, "{}", why.message);
+        assert_eq!(
+            why.message.ends_with(&message),
+            is_reported,
+            "{}",
+            why.message
+        );
     }
 }
 
 #[test]
-fn nothing_is_to_move_off_an_agent_that_keeps_room_for_it() {
+fn no_task_moves_off_an_agent_with_a_reservation_for_it() {
     for (reserved, moves) in [(json!({}), 1), (reserving(4, 1), 0)] {
         let mut world = World::new();
         let [first, _] = [(); 2].map(|()| world.agent(4, 65_536));
@@ -330,7 +343,7 @@ fn nothing_is_to_move_off_an_agent_that_keeps_room_for_it() {
 }
 
 #[test]
-fn what_is_kept_from_the_whole_cluster_is_for_its_administrators() {
+fn only_cluster_administrators_reserve_from_the_whole_cluster() {
     let world = World::new();
     let set = SetField {
         object: declaring("shop/checkout"),
@@ -352,7 +365,7 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(48))]
 
     #[test]
-    fn no_launch_takes_what_is_reserved_for_others(
+    fn no_launch_takes_capacity_reserved_for_others(
         steps in prop::collection::vec((0..6_u8, 0..PATHS.len(), 0..2_usize, 0..5_u64), 1..60)
     ) {
         let mut world = World::new();
@@ -398,15 +411,15 @@ proptest! {
 }
 
 #[test]
-fn a_namespace_is_not_well_while_an_agent_that_keeps_its_room_takes_no_tasks() {
+fn a_namespace_is_unhealthy_while_an_agent_of_its_reservation_takes_no_tasks() {
     let mut world = World::new();
     let agent = world.agent(4, 4096);
     declare(&mut world, "shop", reserving(3, 1));
     world.set_agent(agent, AgentState::Unreachable);
-    let (health, said) = health(&world);
+    let (health, reported) = health(&world);
     assert_eq!(health, Health::Degraded);
     assert!(
-        said.starts_with("agt_1 holds its reservation but"),
-        "{said}"
+        reported.starts_with("agt_1 holds its reservation but"),
+        "{reported}"
     );
 }

@@ -1,5 +1,5 @@
-//! Who comes first gets room first: however much it wants, whenever room comes free, and whatever
-//! else its seat waits for.
+//! The first seat gets capacity first: however much it wants, whenever capacity is freed, and
+//! whatever else it waits for.
 
 use kelson_model::agent::AgentState;
 use kelson_model::id::{AgentId, TaskId};
@@ -24,13 +24,13 @@ fn take(leader: &mut Leader, turn: &PlannedTurn) {
     let operations = launches(leader, turn);
     let mut row = leader.world.state.seats[&turn.request.seat].demand[0].clone();
     row.count -= tasks(turn);
-    leader.count(turn, |wish| {
-        wish.operations = operations;
-        wish.demand_changes = vec![row];
+    leader.count(turn, |request| {
+        request.operations = operations;
+        request.demand_changes = vec![row];
     });
 }
 
-/// Plans a round in which nobody is overlooked.
+/// Plans a round in which no seat is overlooked.
 fn plan(leader: &mut Leader) -> Vec<PlannedTurn> {
     let round = leader.plan();
     let (world, memory) = (&leader.world, &leader.memory);
@@ -39,8 +39,8 @@ fn plan(leader: &mut Leader) -> Vec<PlannedTurn> {
     round.turns
 }
 
-/// Lets turns take what they are offered, one at a time, until there is none. `next` says which
-/// of so many ends.
+/// Lets turns take their offers, one at a time, until none is left. `next` chooses which of the
+/// running turns ends.
 fn run(leader: &mut Leader, mut turns: Vec<PlannedTurn>, mut next: impl FnMut(usize) -> usize) {
     for _ in 0..500 {
         turns.extend(plan(leader));
@@ -54,7 +54,7 @@ fn run(leader: &mut Leader, mut turns: Vec<PlannedTurn>, mut next: impl FnMut(us
 }
 
 #[test]
-fn who_comes_first_with_more_than_one_turn_is_offered_loses_none_of_it_to_others() {
+fn the_first_seat_loses_nothing_to_others_if_it_needs_more_than_one_turn() {
     let cases = [
         (json!({"guarantee": {"cpus": "2400"}}), 0),
         (json!({"weight": 4}), 0),
@@ -78,7 +78,7 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(32))]
 
     #[test]
-    fn guarantees_are_met_and_all_is_used_whenever_room_comes_and_whichever_turn_ends_first(
+    fn guarantees_are_met_and_all_capacity_is_used_in_any_order_of_events(
         guarantees in prop::array::uniform3(0..8_usize),
         dice in prop::collection::vec(0..60_usize, 24),
     ) {
@@ -107,7 +107,7 @@ proptest! {
 }
 
 #[test]
-fn nothing_is_left_for_a_turn_under_way_that_its_seat_could_not_take() {
+fn nothing_is_reserved_for_a_running_turn_that_its_seat_could_not_take() {
     let mut leader = Leader::new();
     let sure = json!({"guarantee": {"cpus": "100"}});
     declare(&mut leader.world, "a", sure);
@@ -135,8 +135,8 @@ fn busy(leader: &mut Leader, agents: usize, cpus: u32) {
     run(leader, Vec::new(), |_| 0);
 }
 
-/// Ends the oldest small task of an agent, and lets `small` take what it is offered; says whether
-/// anybody else is offered room.
+/// Ends the oldest small task of an agent, and lets `small` take its offers. Returns whether
+/// another seat gets an offer.
 fn churn(leader: &mut Leader, agent: AgentId) -> bool {
     let there = leader.world.state.tasks_on(agent);
     let there = there.filter(|task| *task.seat() == seat("small") && !task.state().is_terminal());
@@ -170,7 +170,7 @@ fn a_gang_for_which_there_were_too_few_agents_for_a_while_gets_its_turn_when_the
 }
 
 #[test]
-fn what_no_agent_could_ever_have_keeps_nothing_else_of_its_seat_from_its_turn() {
+fn an_infeasible_demand_blocks_no_other_demand_of_its_seat() {
     let mut leader = Leader::new();
     busy(&mut leader, 2, 2);
     let mut serve = |name: &str, cpus: u64| {
@@ -188,7 +188,7 @@ fn what_no_agent_could_ever_have_keeps_nothing_else_of_its_seat_from_its_turn() 
 }
 
 #[test]
-fn an_agent_is_emptied_for_a_large_task_that_may_not_go_where_there_is_room() {
+fn an_agent_is_emptied_for_a_large_task_that_is_excluded_from_the_free_ones() {
     for rule in [json!({"unique": true}), json!({"groupBy": 1})] {
         let mut leader = Leader::new();
         busy(&mut leader, 2, 2);
@@ -237,7 +237,7 @@ fn an_agent_on_which_no_task_has_ended_for_an_hour_is_not_emptied() {
 }
 
 #[test]
-fn whoever_asks_in_vain_for_many_sorts_of_agents_is_looked_at_in_parts() {
+fn a_seat_with_many_infeasible_constraints_is_evaluated_in_parts() {
     let mut leader = Leader::new();
     declare(&mut leader.world, "a", json!({"limit": {"cpus": "0"}}));
     for _ in 0..100 {
@@ -276,7 +276,7 @@ fn no_agent_is_emptied_for_a_task_that_would_not_fit_beside_those_that_stay() {
 }
 
 #[test]
-fn nothing_is_held_back_for_a_gang_whose_port_is_on_too_few_agents_and_why_says_so() {
+fn nothing_is_reserved_for_a_gang_whose_port_is_on_too_few_agents_and_why_reports_it() {
     let mut leader = Leader::new();
     for _ in 0..2 {
         leader.world.agent(4, 1024);

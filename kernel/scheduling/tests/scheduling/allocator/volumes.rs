@@ -1,4 +1,4 @@
-//! Volumes: made with the first task of a slot, kept whatever comes, gone by a person's word alone.
+//! Volumes are created with the first task of a slot, and deleted only on a user's request.
 
 use std::sync::Arc;
 
@@ -32,7 +32,7 @@ impl World {
         self.state.volumes[&VolumeId(id)].clone()
     }
 
-    /// What is refused of a launch of `db`, in one word or none.
+    /// The reason for which a launch of `db` is refused, if any.
     fn refusal(&mut self, slot: u32, agent: AgentId) -> Option<String> {
         let object = self.object(&service("db"));
         let op = launch(object.workload.unwrap(), object.generation, slot, agent);
@@ -67,7 +67,7 @@ impl World {
         assert!(matches!(reply, Reply::Attached { .. }), "{reply:?}");
     }
 
-    fn tell(&mut self, agent: AgentId, found: Vec<VolumeLabel>, missing: &[u64]) {
+    fn report_volumes(&mut self, agent: AgentId, found: Vec<VolumeLabel>, missing: &[u64]) {
         self.done(Command::RecordVolumes(RecordVolumes {
             agent,
             incarnation: 1,
@@ -136,7 +136,7 @@ fn a_service_that_is_removed_leaves_its_volumes_to_the_next_one_of_its_name() {
 }
 
 #[test]
-fn a_volume_goes_by_name_alone_and_its_slot_begins_again() {
+fn a_volume_is_deleted_only_by_name_and_its_slot_starts_again() {
     let mut world = World::new();
     let (one, other) = (world.agent(4, 1024), world.agent(4, 1024));
     let workload = world.serve(&service("db"), with_volume(spec("a", 1), 256));
@@ -148,7 +148,7 @@ fn a_volume_goes_by_name_alone_and_its_slot_begins_again() {
     assert_eq!(world.homes(workload), []);
     world.say(task, TaskState::Killed);
     assert_eq!(disk(&world, one), 256, "it is there until it is deleted");
-    world.tell(one, Vec::new(), &[1]);
+    world.report_volumes(one, Vec::new(), &[1]);
     assert_eq!(disk(&world, one), 0);
     assert_eq!(world.refusal(0, other), None);
     assert_eq!(world.volume(2).agent, other);
@@ -157,7 +157,7 @@ fn a_volume_goes_by_name_alone_and_its_slot_begins_again() {
 }
 
 #[test]
-fn a_task_goes_on_when_a_volume_goes_that_only_tasks_before_it_had() {
+fn a_task_keeps_running_when_a_volume_of_only_earlier_tasks_is_deleted() {
     let mut world = World::new();
     let agent = world.agent(4, 1024);
     let key = service("db");
@@ -190,7 +190,7 @@ fn a_new_volume_is_made_beside_the_old_one_where_its_task_may_go_there() {
 }
 
 #[test]
-fn an_orphan_that_is_not_asked_for_is_no_home() {
+fn an_unclaimed_orphan_does_not_bind_a_slot() {
     let mut world = World::new();
     let (agent, key) = (world.agent(4, 1024), service("db"));
     let before = with_volume(spec("a", 1), 100);
@@ -205,7 +205,7 @@ fn an_orphan_that_is_not_asked_for_is_no_home() {
 }
 
 #[test]
-fn a_slot_whose_volumes_are_on_two_agents_waits_until_one_of_them_is_given_up() {
+fn a_slot_whose_volumes_are_on_two_agents_waits_until_one_is_deleted() {
     let mut world = World::new();
     let (one, other) = (world.agent(4, 1024), world.agent(4, 1024));
     let key = service("db");
@@ -223,14 +223,14 @@ fn a_slot_whose_volumes_are_on_two_agents_waits_until_one_of_them_is_given_up() 
     let memory = RoundMemory::default();
     let why = explain_object(&world.state, &memory, &key, world.now).unwrap();
     let apart = why.iter().find(|line| line.reason == "VolumesApart");
-    let told = "vol_1 (data) of slot 0 is on agt_1, and vol_2 (store) of slot 0 on agt_2: no task can have both; `kelson volumes delete vol_1` (or vol_2) deletes one and its data";
-    assert_eq!(apart.unwrap().message, told);
+    let message = "vol_1 (data) of slot 0 is on agt_1, and vol_2 (store) of slot 0 on agt_2: no task can have both; `kelson volumes delete vol_1` (or vol_2) deletes one and its data";
+    assert_eq!(apart.unwrap().message, message);
     world.delete(2);
     assert_eq!(world.homes(workload), [(0, Some(one))]);
 }
 
 #[test]
-fn no_agent_will_do_while_the_next_task_of_a_slot_would_not_fit_after_the_last_one() {
+fn no_agent_is_eligible_while_the_next_task_of_a_slot_would_not_fit_after_the_last_one() {
     let mut world = World::new();
     let agent = world.agent(4, 1024);
     let key = service("db");
@@ -245,7 +245,7 @@ fn no_agent_will_do_while_the_next_task_of_a_slot_would_not_fit_after_the_last_o
     };
     assert_eq!(home_with("1Gi"), [(0, Some(agent))]);
     assert_eq!(home_with("1025Mi"), [(0, None)]);
-    // Then it is asked for, and waits for room.
+    // Then it is requested, and waits for capacity.
     world.say(task, TaskState::Failed);
     assert_eq!(world.homes(workload), [(0, Some(agent))]);
 }
@@ -274,7 +274,7 @@ fn a_slot_may_leave_an_agent_on_which_its_first_task_never_ran() {
 }
 
 #[test]
-fn a_task_with_a_volume_is_waited_for_until_the_volume_is_given_up() {
+fn a_task_with_a_volume_is_not_replaced_until_the_volume_is_deleted() {
     let mut world = World::new();
     let (one, other) = (world.agent(4, 1024), world.agent(4, 1024));
     let workload = world.serve(&service("db"), with_volume(spec("a", 1), 256));
@@ -293,7 +293,7 @@ fn a_task_with_a_volume_is_waited_for_until_the_volume_is_given_up() {
 }
 
 #[test]
-fn a_volume_that_was_given_up_can_be_again_once_its_agent_is_gone() {
+fn a_deleted_volume_can_be_recreated_once_its_agent_is_gone() {
     let mut world = World::new();
     let agent = world.agent(4, 1024);
     world.serve(&service("db"), with_volume(spec("a", 1), 256));
@@ -312,7 +312,7 @@ fn a_volume_that_was_given_up_can_be_again_once_its_agent_is_gone() {
 }
 
 #[test]
-fn the_new_volume_of_one_slot_is_no_room_for_that_of_another() {
+fn the_new_volume_of_one_slot_is_not_capacity_for_that_of_another() {
     let mut leader = Leader::new();
     let agent = leader.world.agent(4, 1024);
     let key = service("db");
@@ -331,20 +331,20 @@ fn the_new_volume_of_one_slot_is_no_room_for_that_of_another() {
         agent: Some(agent),
         ..demand(1, workload, 2, 1)
     };
-    leader.count(&turn, |wish| wish.demand = Some(vec![pinned]));
+    leader.count(&turn, |request| request.demand = Some(vec![pinned]));
     let turns = leader.plan().turns;
     assert!(turns.iter().all(|turn| turn.request.offers.is_empty()));
 }
 
 #[test]
-fn what_an_agent_lost_is_said_and_what_nobody_knew_is_kept() {
+fn a_lost_volume_is_reported_and_an_unknown_one_is_kept() {
     let mut world = World::new();
     let agent = world.agent(4, 1024);
     let workload = world.serve(&service("db"), with_volume(spec("a", 1), 256));
     let task = world.launch(&service("db"), 0, agent);
     world.run_and_end(task);
     assert_eq!(world.state.diff_volumes(agent, Vec::new()).1, [VolumeId(1)]);
-    world.tell(agent, Vec::new(), &[1]);
+    world.report_volumes(agent, Vec::new(), &[1]);
     assert_eq!(world.volume(1).state, VolumeState::Missing);
     assert_eq!(world.homes(workload), [(0, None)]);
     let lost = world.refusal(0, agent).unwrap();
@@ -352,7 +352,7 @@ fn what_an_agent_lost_is_said_and_what_nobody_knew_is_kept() {
     let held = vec![label(1, 0), label(9, 1)];
     let (found, missing) = world.state.diff_volumes(agent, held.clone());
     assert_eq!((&found, missing.len()), (&held, 0));
-    world.tell(agent, found, &[]);
+    world.report_volumes(agent, found, &[]);
     assert_eq!(world.state.diff_volumes(agent, held), (vec![], vec![]));
     let homes = [(0, Some(agent)), (1, Some(agent))];
     assert_eq!(world.homes(workload), homes);
@@ -361,7 +361,7 @@ fn what_an_agent_lost_is_said_and_what_nobody_knew_is_kept() {
 }
 
 #[test]
-fn what_has_the_number_of_a_volume_and_is_anothers_is_not_taken_for_it() {
+fn a_foreign_volume_with_the_same_id_is_not_mistaken_for_it() {
     let mut world = World::new();
     let agent = world.agent(4, 1024);
     world.serve(&service("db"), with_volume(spec("a", 1), 256));
@@ -373,7 +373,7 @@ fn what_has_the_number_of_a_volume_and_is_anothers_is_not_taken_for_it() {
     };
     let (found, missing) = world.state.diff_volumes(agent, vec![anothers.clone()]);
     assert_eq!((found, missing), (vec![], vec![VolumeId(1)]));
-    world.tell(agent, vec![anothers], &[1]);
+    world.report_volumes(agent, vec![anothers], &[1]);
     assert_eq!(world.volume(1).state, VolumeState::Missing);
 }
 
@@ -383,14 +383,14 @@ fn after_a_restore_a_slot_waits_for_each_agent_that_may_have_its_volume() {
     let (one, other) = (leader.world.agent(4, 1024), leader.world.agent(4, 1024));
     let key = service("db");
     let workload = leader.world.serve(&key, with_volume(spec("a", 1), 1));
-    // Its first task was launched after the backup: of that nobody knows here.
+    // Its first task was launched after the backup, so this cluster does not know it.
     leader.world.state = leader.world.state.restored_as("another", 1000, &[]);
     let wanted = demand(1, workload, 1, 1);
     let turn = leader.one();
-    leader.count(&turn, |wish| wish.demand = Some(vec![wanted.clone()]));
+    leader.count(&turn, |request| request.demand = Some(vec![wanted.clone()]));
 
     leader.world.attach_again(one);
-    leader.world.tell(one, Vec::new(), &[]);
+    leader.world.report_volumes(one, Vec::new(), &[]);
     assert!(leader.is_quiet(), "nothing is offered for it");
     let refused = leader.world.refusal(0, one).unwrap();
     assert!(
@@ -404,15 +404,15 @@ fn after_a_restore_a_slot_waits_for_each_agent_that_may_have_its_volume() {
     leader.world.attach_again(other);
     let world = &mut leader.world;
     assert!(world.refusal(0, other).is_some(), "it has said nothing yet");
-    world.tell(other, vec![label(9, 0)], &[]);
-    world.tell(other, Vec::new(), &[]);
+    world.report_volumes(other, vec![label(9, 0)], &[]);
+    world.report_volumes(other, Vec::new(), &[]);
     assert_eq!(world.homes(workload), [(0, Some(other))]);
     assert_eq!(world.refusal(0, other), None);
     assert_eq!(world.state.volumes.len(), 1);
 }
 
 #[test]
-fn a_volume_grows_under_its_task_as_far_as_there_is_room_and_never_shrinks() {
+fn a_volume_grows_under_its_task_within_capacity_and_never_shrinks() {
     let mut world = World::new();
     let agent = world.agent(4, 1024);
     let key = service("db");
@@ -442,7 +442,7 @@ fn the_status_of_a_healthy_object_names_a_volume_that_could_not_grow() {
     let workload = world.serve(&key, with_volume(spec("a", 1), 256));
     world.launch(&key, 0, agent);
     let small = "vol_1 (data) of slot 0 has 512Mi but 4Gi is requested";
-    for (mebibytes, said) in [(512, None), (4096, Some(small)), (128, None)] {
+    for (mebibytes, reported) in [(512, None), (4096, Some(small)), (128, None)] {
         world.serve(&key, with_volume(spec("a", 1), mebibytes));
         let healthy = Op::SetStatus {
             workload,
@@ -455,8 +455,8 @@ fn the_status_of_a_healthy_object_names_a_volume_that_could_not_grow() {
         assert!(world.operate("default", vec![healthy]).is_empty());
         let row = object_status(&world.state, &world.object(&key));
         assert_eq!(row.health, Health::Healthy);
-        assert_eq!(row.message.as_deref(), said);
-        assert_eq!(row.reason.as_deref(), said.map(|_| "VolumeSmall"));
+        assert_eq!(row.message.as_deref(), reported);
+        assert_eq!(row.reason.as_deref(), reported.map(|_| "VolumeSmall"));
     }
 }
 
@@ -468,7 +468,7 @@ fn an_agent_that_knows_no_volumes_is_neither_shown_nor_given_a_task_that_has_som
     let workload = leader.world.serve(&key, with_volume(spec("a", 1), 100));
     let wanted = demand(1, workload, 1, 1);
     let turn = leader.one();
-    leader.count(&turn, |wish| wish.demand = Some(vec![wanted.clone()]));
+    leader.count(&turn, |request| request.demand = Some(vec![wanted.clone()]));
     assert!(leader.is_quiet());
     let why = explain_demand(&leader.world.state, &wanted);
     assert_eq!(why.reason, "Constraints");
@@ -491,7 +491,7 @@ fn a_demand_for_one_agent_is_shown_that_one_and_waits_while_it_is_away() {
         ..demand(1, workload, 1, 2)
     };
     let turn = leader.one();
-    leader.count(&turn, |wish| wish.demand = Some(vec![pinned.clone()]));
+    leader.count(&turn, |request| request.demand = Some(vec![pinned.clone()]));
     let offers = leader.one().request.offers;
     let shown: Vec<_> = offers.iter().map(|it| (it.agent, it.count)).collect();
     assert_eq!(shown, [(agents[1], 1)], "there is room for one volume");

@@ -1,4 +1,4 @@
-//! Who gives way to a higher priority, who does not, and what becomes of the room.
+//! Which tasks a higher priority preempts, and what becomes of their capacity.
 
 use std::collections::BTreeSet;
 
@@ -40,19 +40,19 @@ pub(super) fn fill(
     tasks
 }
 
-/// One that may lose so many tasks at a time.
+/// A Service with this disruption budget.
 fn sparing(instances: u32, priority: i32, most: Value) -> Value {
     let mut spec = ranked(instances, priority);
     spec["update"] = json!({"maxUnavailable": most});
     spec
 }
 
-/// Has room made wherever the leader would ask for it.
+/// Preempts wherever the leader would.
 pub(super) fn look(world: &mut World) -> usize {
     look_with(&mut PreemptionPlanner::default(), world)
 }
 
-/// The same, by a leader that has looked before.
+/// The same, by a leader that remembers its earlier passes.
 fn look_with(lookout: &mut PreemptionPlanner, world: &mut World) -> usize {
     let wanted = lookout.plan(&world.state, world.now);
     let count = wanted.len();
@@ -69,7 +69,7 @@ pub(super) fn settle(world: &mut World, agent: AgentId) {
     }));
 }
 
-/// The tasks that give way on an agent.
+/// The victims on an agent.
 pub(super) fn leaving(world: &World, agent: AgentId) -> Vec<TaskId> {
     let agent = world.the_agent(agent);
     let mut leaving = agent
@@ -80,7 +80,7 @@ pub(super) fn leaving(world: &World, agent: AgentId) -> Vec<TaskId> {
     leaving
 }
 
-/// What `why` says, by its reasons.
+/// The output of `why`, by reason.
 fn why(world: &World, key: &ObjectKey, reason: &str) -> Option<String> {
     let lines = explain_object(&world.state, &RoundMemory::default(), key, world.now);
     let mut lines = lines.unwrap().into_iter();
@@ -120,11 +120,11 @@ fn others_are_preempted_after_a_notice_and_the_capacity_goes_to_the_demand() {
     );
     for (key, other) in [(&data, "shop"), (&shop, "data")] {
         let state = world.state.redacted_for(&key.namespace);
-        let told = explain_object(&state, &RoundMemory::default(), key, world.now);
-        let told = format!("{told:?}");
+        let explanation = explain_object(&state, &RoundMemory::default(), key, world.now);
+        let explanation = format!("{explanation:?}");
         assert!(
-            told.contains("preempted") && !told.contains(other),
-            "{told}"
+            explanation.contains("preempted") && !explanation.contains(other),
+            "{explanation}"
         );
     }
     let row = task_row(&world.state, world.seen(young));
@@ -144,7 +144,7 @@ fn others_are_preempted_after_a_notice_and_the_capacity_goes_to_the_demand() {
         StopReason::Preempted
     );
     world.say(young, TaskState::Killed);
-    // Its own Service wants it back, and is not served before.
+    // Its own Service wants the capacity back, and is not served first.
     want(world, "data", 1, 0);
     let turns = leader.plan().turns;
     let offers = turns.iter().filter(|turn| !offered(turn).is_empty());
@@ -163,7 +163,7 @@ fn others_are_preempted_after_a_notice_and_the_capacity_goes_to_the_demand() {
 }
 
 #[test]
-fn room_that_was_made_for_somebody_is_all_that_it_is_offered_and_nobody_elses_choice() {
+fn preempted_capacity_is_all_that_its_demand_is_offered_and_no_choice_for_others() {
     let mut leader = urgent_shop();
     let world = &mut leader.world;
     let full = world.agent(1, 4096);
@@ -218,7 +218,7 @@ fn the_lowest_priority_goes_first_and_then_the_fewest_tasks() {
 }
 
 #[test]
-fn only_revocable_tasks_are_preempted_where_no_namespace_says_more() {
+fn only_revocable_tasks_are_preempted_by_default() {
     let mut world = World::new();
     let agent = world.agent(2, 4096);
     allow(&mut world, "shop", json!({"maxPriority": 100}));
@@ -236,14 +236,14 @@ fn only_revocable_tasks_are_preempted_where_no_namespace_says_more() {
         waits.ends_with("because no Namespace sets `preempts: true`"),
         "{waits}"
     );
-    // Nor does anybody give way to a revocable one, or to an equal.
+    // Nor does a revocable task or an equal priority preempt.
     want(&mut world, "rest", 1, -1);
     want(&mut world, "other", 1, 0);
     assert_eq!(look(&mut world), 0);
 }
 
 #[test]
-fn a_service_loses_no_more_tasks_than_may_be_away() {
+fn a_service_loses_no_more_tasks_than_its_disruption_budget() {
     for (most, gone) in [
         (json!(0), 0),
         (json!(1), 1),
@@ -269,7 +269,7 @@ fn a_service_loses_no_more_tasks_than_may_be_away() {
 }
 
 #[test]
-fn as_many_are_preempted_as_a_limit_lets_start_and_nobody_once_it_is_reached() {
+fn preemption_stops_at_the_limit_of_the_namespace() {
     let mut world = World::new();
     let limit = |world: &mut World, cpus: &str| {
         let spec = json!({"maxPriority": 100, "limit": {"cpus": cpus}});
@@ -303,7 +303,7 @@ fn as_many_are_preempted_as_a_limit_lets_start_and_nobody_once_it_is_reached() {
 }
 
 #[test]
-fn what_never_found_room_is_not_away_and_what_has_gone_is() {
+fn a_task_that_was_never_placed_is_not_unavailable_and_one_that_ended_is() {
     let mut world = urgent_shop().world;
     let agent = world.agent(4, 4096);
     fill(&mut world, "data", sparing(12, 0, json!("50%")), agent, 4);
@@ -320,7 +320,7 @@ fn what_never_found_room_is_not_away_and_what_has_gone_is() {
 }
 
 #[test]
-fn whoever_has_not_gone_stays_where_the_room_is_not_wanted_any_more() {
+fn a_victim_stays_if_its_capacity_is_no_longer_needed() {
     let stays = |end: &dyn Fn(&mut World, AgentId)| {
         let mut world = urgent_shop().world;
         let agent = world.agent(1, 4096);
@@ -354,7 +354,7 @@ fn whoever_has_not_gone_stays_where_the_room_is_not_wanted_any_more() {
 }
 
 #[test]
-fn no_task_is_preempted_while_capacity_is_pending_or_for_what_fails_again_and_again() {
+fn no_task_is_preempted_while_capacity_is_pending_or_for_a_crash_loop() {
     let mut world = urgent_shop().world;
     let agent = world.agent(2, 4096);
     let tasks = fill(&mut world, "data", ranked(2, 0), agent, 2);
@@ -385,7 +385,7 @@ fn no_task_is_preempted_while_capacity_is_pending_or_for_what_fails_again_and_ag
     assert_eq!(look(&mut world), 1);
 }
 
-/// Has `shop` state its demand otherwise.
+/// Changes the demand of `shop`.
 fn restate(world: &mut World, change: impl FnOnce(&mut Demand)) {
     let mut rows = world.state.seats[&seat("shop")].demand.to_vec();
     change(&mut rows[0]);
@@ -396,7 +396,7 @@ fn restate(world: &mut World, change: impl FnOnce(&mut Demand)) {
     counted(world.apply(Command::CommitTurn(turn)));
 }
 
-/// Has `shop` want so many tasks that start together.
+/// Makes `shop` demand a gang of this size.
 fn want_together(world: &mut World, count: u32) {
     restate(world, |row| {
         row.count = count;
@@ -408,7 +408,7 @@ fn want_together(world: &mut World, count: u32) {
 }
 
 #[test]
-fn no_task_is_preempted_for_a_demand_that_spares_others_and_who_has_not_gone_stays() {
+fn no_task_is_preempted_for_a_non_preempting_demand_and_pending_victims_stay() {
     let mut world = urgent_shop().world;
     let agent = world.agent(1, 4096);
     fill(&mut world, "rest", ranked(1, -1), agent, 1);
@@ -432,12 +432,12 @@ fn no_task_is_preempted_for_a_demand_that_spares_others_and_who_has_not_gone_sta
 }
 
 #[test]
-fn others_are_preempted_for_a_whole_gang_and_what_is_free_is_kept_until_it_is_enough() {
+fn tasks_are_preempted_for_a_whole_gang_and_free_capacity_is_reserved_until_it_suffices() {
     let mut leader = urgent_shop();
     let agents = [0; 2].map(|_| leader.world.agent(2, 4096));
     let world = &mut leader.world;
     let rest = fill(world, "rest", ranked(2, -1), agents[0], 2);
-    // One that can spare nothing, beside which there is room for one.
+    // One without a disruption budget, beside which one task fits.
     fill(world, "data", sparing(1, 0, json!(0)), agents[1], 1);
     want(world, "shop", 4, 100);
     want_together(world, 4);
@@ -474,7 +474,7 @@ fn others_are_preempted_for_a_whole_gang_and_what_is_free_is_kept_until_it_is_en
 }
 
 #[test]
-fn an_agent_that_keeps_room_for_tasks_that_start_together_counts_once() {
+fn an_agent_with_capacity_reserved_for_a_gang_counts_once() {
     let mut world = urgent_shop().world;
     let agent = world.agent(2, 4096);
     let rest = fill(&mut world, "rest", ranked(1, -1), agent, 1);
@@ -488,7 +488,7 @@ fn an_agent_that_keeps_room_for_tasks_that_start_together_counts_once() {
 }
 
 #[test]
-fn whoever_has_not_gone_stays_where_tasks_that_start_together_would_not_have_room_for_all() {
+fn a_victim_stays_if_the_whole_gang_would_not_fit() {
     let mut world = urgent_shop().world;
     let agents = [0; 2].map(|_| world.agent(1, 4096));
     let tasks = ["rest", "more"].map(|namespace| {
@@ -641,7 +641,7 @@ fn a_victim_stays_where_others_of_its_service_have_failed_meanwhile() {
 }
 
 #[test]
-fn what_has_volumes_spares_no_task_unless_it_says_how_many_or_is_revocable() {
+fn a_workload_with_volumes_is_preempted_only_if_it_has_a_budget_or_is_revocable() {
     for (spec, gone) in [
         (ranked(2, 0), 0),
         (sparing(2, 0, json!(1)), 1),
@@ -657,7 +657,7 @@ fn what_has_volumes_spares_no_task_unless_it_says_how_many_or_is_revocable() {
 }
 
 #[test]
-fn a_victim_stays_where_what_was_free_beside_it_is_taken_meanwhile() {
+fn a_victim_stays_if_the_free_capacity_beside_it_is_taken_meanwhile() {
     let mut world = urgent_shop().world;
     let agent = world.agent(3, 4096);
     let tasks = fill(&mut world, "data", ranked(2, 0), agent, 2);
@@ -674,7 +674,7 @@ fn a_victim_stays_where_what_was_free_beside_it_is_taken_meanwhile() {
     assert_eq!(look_with(&mut lookout, &mut world), 1);
     settle(&mut world, agent);
     assert_eq!(leaving(&world, agent), [tasks[1]], "what ends is room");
-    // A turn that was under way takes what it was offered.
+    // A running turn takes what it was offered.
     let other = fill(&mut world, "other", ranked(1, 0), agent, 1)[0];
     world.wait(10_000);
     settle(&mut world, agent);

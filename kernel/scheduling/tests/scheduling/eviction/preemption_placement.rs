@@ -1,4 +1,4 @@
-//! Who gives way to tasks that have constraints, and to several that would fit on one agent.
+//! Preemption for tasks with constraints, and for several that would fit on one agent.
 
 use kelson_model::agent::AgentDescription;
 use kelson_model::id::AgentId;
@@ -54,7 +54,7 @@ fn no_task_is_preempted_for_a_task_that_has_to_be_with_them() {
 }
 
 #[test]
-fn room_that_was_made_takes_one_of_those_that_have_to_be_apart() {
+fn preempted_capacity_takes_only_one_of_the_tasks_with_anti_affinity() {
     let mut leader = urgent_shop();
     let world = &mut leader.world;
     let agent = full(world, "a", "rest", -1);
@@ -93,7 +93,7 @@ fn a_victim_stays_where_a_constraint_has_come_to_rule_the_agent_out() {
 }
 
 #[test]
-fn a_zone_in_which_room_is_being_made_counts_among_those_that_are_to_be_even() {
+fn a_zone_with_a_pending_preemption_counts_for_spreading() {
     let mut leader = urgent_shop();
     let world = &mut leader.world;
     full(world, "a", "rest", -1);
@@ -106,7 +106,7 @@ fn a_zone_in_which_room_is_being_made_counts_among_those_that_are_to_be_even() {
 }
 
 #[test]
-fn the_first_of_those_that_stay_together_has_room_made_on_any_value() {
+fn the_first_task_of_a_cluster_may_preempt_on_any_value() {
     let mut world = urgent_shop().world;
     let agent = full(&mut world, "a", "rest", -1);
     full(&mut world, "b", "shop", 100);
@@ -150,7 +150,7 @@ fn no_task_is_preempted_for_the_part_of_a_demand_that_fits_into_what_others_leav
 }
 
 #[test]
-fn what_others_leave_is_no_room_for_a_task_whose_port_they_take() {
+fn leftover_capacity_is_not_usable_for_a_task_whose_port_others_take() {
     let mut world = urgent_shop().world;
     for namespace in ["x", "y"] {
         full(&mut world, "a", namespace, -1);
@@ -167,8 +167,8 @@ fn what_others_leave_is_no_room_for_a_task_whose_port_they_take() {
     }
 }
 
-/// An agent of four cpus, two of which a revocable task holds that gives way to one of three.
-fn making_room(world: &mut World) -> AgentId {
+/// An agent of four CPUs, two of which a revocable task holds that is preempted for one of three.
+fn preempting_agent(world: &mut World) -> AgentId {
     let agent = empty(world, "a");
     let mut large = ranked(1, -1);
     large["resources"]["cpus"] = json!("2");
@@ -186,10 +186,10 @@ fn making_room(world: &mut World) -> AgentId {
 }
 
 #[test]
-fn where_room_is_made_others_take_what_is_left_beside_it_and_a_higher_priority_all() {
+fn others_take_the_remainder_beside_a_preemption_and_a_higher_priority_takes_all() {
     for (priority, tasks) in [(0, 1), (100, 2)] {
         let mut leader = urgent_shop();
-        let agent = making_room(&mut leader.world);
+        let agent = preempting_agent(&mut leader.world);
         want(&mut leader.world, "shop", 4, priority);
         let offers: Vec<_> = leader.plan().turns.iter().flat_map(offered).collect();
         assert_eq!(offers, [(agent, tasks)]);
@@ -197,9 +197,9 @@ fn where_room_is_made_others_take_what_is_left_beside_it_and_a_higher_priority_a
 }
 
 #[test]
-fn nobody_is_ended_whose_priority_is_not_the_lower_one_any_more() {
+fn no_victim_is_stopped_whose_priority_is_no_longer_lower() {
     let mut world = urgent_shop().world;
-    let agent = making_room(&mut world);
+    let agent = preempting_agent(&mut world);
     let victim = leaving(&world, agent)[0];
     world.set_by_hand(&service_in("rest", "web"), "/spec/priority", json!(0));
     world.wait(10_000);
@@ -208,7 +208,7 @@ fn nobody_is_ended_whose_priority_is_not_the_lower_one_any_more() {
 }
 
 #[test]
-fn nobody_is_ended_for_a_gang_of_which_the_limit_has_come_to_let_only_some_start() {
+fn no_victim_is_stopped_for_a_gang_that_the_limit_now_admits_only_in_part() {
     let mut world = urgent_shop().world;
     let agent = full(&mut world, "a", "rest", -1);
     let workload = world.serve(&service_in("shop", "app"), ranked(3, 100));

@@ -1,4 +1,4 @@
-//! Limits that are enforced: who is ended for them, who stays, and what is said of it.
+//! Enforced limits: which tasks are evicted, which stay, and how that is reported.
 
 use kelson_model::agent::AgentState;
 use kelson_model::id::{AgentId, TaskId};
@@ -44,7 +44,7 @@ fn enforced(cpus: u32) -> Value {
     json!({"limit": {"cpus": cpus.to_string()}, "enforceLimit": true})
 }
 
-/// Gives notice wherever the leader would; says how many entries that takes.
+/// Gives notice wherever the leader would, and returns how many entries that takes.
 pub(crate) fn look(world: &mut World) -> usize {
     let wanted = quotas_to_enforce(&world.state);
     let count = wanted.len();
@@ -68,13 +68,13 @@ pub(crate) fn settle_after(world: &mut World, millis: u64) {
 }
 
 /// The tasks that have notice.
-fn told(world: &World) -> Vec<TaskId> {
+fn notified(world: &World) -> Vec<TaskId> {
     let tasks = world.state.tasks.iter();
     let tasks = tasks.filter(|task| world.state.eviction_deadline(*task).is_some());
     tasks.map(|task| task.id()).collect()
 }
 
-/// The tasks that were asked to end.
+/// The tasks that were asked to stop.
 fn stopped(world: &World) -> Vec<TaskId> {
     let tasks = world.state.tasks.iter();
     let tasks = tasks.filter(|task| task.stop().is_some());
@@ -95,7 +95,7 @@ fn last_event(world: &World, reason: &str) -> String {
 }
 
 #[test]
-fn what_is_beyond_a_limit_is_ended_after_a_notice_where_that_is_asked_for() {
+fn tasks_over_an_enforced_limit_are_evicted_after_a_notice() {
     let (mut world, [agent, _]) = cluster();
     let world = &mut world;
     let [_, young] = run(world, "shop", spec("a", 2), [agent; 2]);
@@ -105,7 +105,7 @@ fn what_is_beyond_a_limit_is_ended_after_a_notice_where_that_is_asked_for() {
     declare(world, "shop", enforced(1));
     assert!(world.state.enforces_quotas());
     assert_eq!(look(world), 1);
-    assert_eq!(told(world), [young]);
+    assert_eq!(notified(world), [young]);
     assert_eq!(look(world), 0, "who has notice counts as gone");
     assert!(through_snapshot(&world.state) == world.state);
     assert_eq!(
@@ -134,7 +134,7 @@ fn what_is_beyond_a_limit_is_ended_after_a_notice_where_that_is_asked_for() {
 }
 
 #[test]
-fn the_lowest_priority_goes_first_then_the_youngest_and_nobody_who_need_not() {
+fn the_lowest_priority_is_evicted_first_then_the_youngest_and_no_more_than_needed() {
     let (mut world, [one, other]) = cluster();
     let world = &mut world;
     let [low] = run(world, "shop/batch", ranked(1, -1), [one]);
@@ -142,7 +142,7 @@ fn the_lowest_priority_goes_first_then_the_youngest_and_nobody_who_need_not() {
     run(world, "shop-2", ranked(1, -2), [one]);
     declare(world, "shop", enforced(1));
     look(world);
-    assert_eq!(told(world), [low, young]);
+    assert_eq!(notified(world), [low, young]);
 
     // One that holds no disk is of no use, and the large one is enough without the small one.
     let with_disk = |disk: &str| {
@@ -158,11 +158,11 @@ fn the_lowest_priority_goes_first_then_the_youngest_and_nobody_who_need_not() {
     let limit = json!({"limit": {"disk": "8Mi"}, "enforceLimit": true});
     declare(world, "data", limit);
     look(world);
-    assert_eq!(told(world), [large]);
+    assert_eq!(notified(world), [large]);
 }
 
 #[test]
-fn who_has_notice_stays_as_far_as_the_limit_is_raised_or_not_enforced_any_more() {
+fn a_victim_stays_if_the_limit_is_raised_or_no_longer_enforced() {
     let withdrawn = json!({"limit": {"cpus": "1"}});
     for (then, goes) in [(enforced(3), 0), (withdrawn, 0), (enforced(2), 1)] {
         let (mut world, [one, other]) = cluster();
@@ -170,10 +170,10 @@ fn who_has_notice_stays_as_far_as_the_limit_is_raised_or_not_enforced_any_more()
         let [_, older, young] = run(world, "shop", spec("a", 3), [one, one, other]);
         declare(world, "shop", enforced(1));
         look(world);
-        assert_eq!(told(world), [older, young]);
+        assert_eq!(notified(world), [older, young]);
         declare(world, "shop", then);
         settle_after(world, 0);
-        assert_eq!(told(world).is_empty(), goes == 0);
+        assert_eq!(notified(world).is_empty(), goes == 0);
         settle_after(world, EVICTION_NOTICE.0);
         assert_eq!(stopped(world), vec![young; goes]);
         assert_eq!(world.state.agents_with_deadlines().count(), 0);
@@ -182,7 +182,7 @@ fn who_has_notice_stays_as_far_as_the_limit_is_raised_or_not_enforced_any_more()
 }
 
 #[test]
-fn no_more_go_than_their_workload_can_spare_and_that_is_said() {
+fn evictions_respect_the_disruption_budget_and_report_it() {
     for fails in [false, true] {
         let (mut world, [agent, _]) = cluster();
         let world = &mut world;
@@ -191,7 +191,7 @@ fn no_more_go_than_their_workload_can_spare_and_that_is_said() {
         let [old, _, _, young] = run(world, "shop", web, [agent; 4]);
         declare(world, "shop", enforced(1));
         look(world);
-        assert_eq!(told(world), [young]);
+        assert_eq!(notified(world), [young]);
         if fails {
             world.say(old, TaskState::Failed);
         }
@@ -209,7 +209,7 @@ fn no_more_go_than_their_workload_can_spare_and_that_is_said() {
 }
 
 #[test]
-fn nobody_goes_for_a_limit_that_volumes_alone_exceed() {
+fn no_task_is_evicted_for_a_limit_that_volumes_alone_exceed() {
     let (mut world, [agent, _]) = cluster();
     let world = &mut world;
     let mut web = with_volume(ranked(1, -1), 64);
@@ -218,8 +218,8 @@ fn nobody_goes_for_a_limit_that_volumes_alone_exceed() {
     let limit = json!({"limit": {"disk": "8Mi"}, "enforceLimit": true});
     declare(world, "shop", limit);
     assert_eq!(look(world), 0);
-    let said = why(world, &declaring("shop"), "Spared").unwrap();
-    assert!(said.contains("volumes prevent it"), "{said}");
+    let explanation = why(world, &declaring("shop"), "Spared").unwrap();
+    assert!(explanation.contains("volumes prevent it"), "{explanation}");
 }
 
 #[test]
@@ -240,11 +240,14 @@ fn an_agent_gives_notice_for_one_limit_at_a_time_and_takes_tasks_of_others_meanw
     let world = &mut leader.world;
     settle_after(world, EVICTION_NOTICE.0);
     look(world);
-    assert_eq!((stopped(world), told(world)), (vec![first], vec![second]));
+    assert_eq!(
+        (stopped(world), notified(world)),
+        (vec![first], vec![second])
+    );
 }
 
 #[test]
-fn nobody_goes_in_place_of_a_task_that_cannot_be_told_yet() {
+fn no_task_is_evicted_in_place_of_one_that_cannot_be_notified_yet() {
     let (mut world, [one, other]) = cluster();
     run(&mut world, "shop/b", ranked(1, -2), [one]);
     let [inner] = run(&mut world, "shop/a", ranked(1, -1), [other]);
@@ -255,5 +258,5 @@ fn nobody_goes_in_place_of_a_task_that_cannot_be_told_yet() {
     world.set_agent(other, AgentState::Ready);
     assert_eq!(look(&mut world), 1);
     assert_eq!(look(&mut world), 0);
-    assert_eq!(told(&world), [inner]);
+    assert_eq!(notified(&world), [inner]);
 }

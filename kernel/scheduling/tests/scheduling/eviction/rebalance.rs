@@ -24,7 +24,7 @@ const EMPTIES: RebalanceOptions = RebalanceOptions {
     ..USUAL
 };
 
-/// A machine of four cpus in a zone.
+/// An agent of four CPUs in a zone.
 fn in_zone(zone: &str) -> AgentDescription {
     let mut description = keeper(4, 65_536);
     let zone = ("zone".to_owned(), zone.to_owned());
@@ -54,8 +54,8 @@ fn run(world: &mut World, name: &str, wanted: Value, agents: &[AgentId]) {
 }
 
 /// `web.0 agt_1 agt_2 Fuller`.
-fn plan(world: &World, wish: RebalanceOptions) -> Vec<String> {
-    let moves = plan_moves(&world.state, wish).into_iter();
+fn plan(world: &World, options: RebalanceOptions) -> Vec<String> {
+    let moves = plan_moves(&world.state, options).into_iter();
     let line = |it: Move| format!("{} {} {} {}", it.name, it.from, it.to, it.reason);
     moves.map(line).collect()
 }
@@ -91,7 +91,7 @@ fn a_task_goes_where_its_constraint_holds_once_it_does_not_where_it_is() {
 }
 
 #[test]
-fn a_resumed_agent_takes_tasks_at_once_and_a_value_that_two_have_is_left_to_a_rebalance() {
+fn a_resumed_agent_takes_tasks_immediately_and_a_shared_value_is_left_to_a_rebalance() {
     let mut world = World::new();
     let [agent, second, _] = machines(&mut world, ["a", "a", "b"]);
     let unique = json!({"constraints": [{"attribute": "zone", "unique": true}]});
@@ -169,7 +169,7 @@ fn of_a_service_no_more_move_at_a_time_than_its_update_allows() {
 }
 
 #[test]
-fn at_a_limit_a_task_moves_that_may_end_first_where_nobody_would_take_what_it_gives_back() {
+fn at_a_limit_a_task_that_may_stop_first_moves_if_no_other_would_take_its_quota() {
     let moves = |away: u32, limit: &str, is_wanted: bool| {
         let mut leader = Leader::new();
         let world = &mut leader.world;
@@ -190,7 +190,7 @@ fn at_a_limit_a_task_moves_that_may_end_first_where_nobody_would_take_what_it_gi
 }
 
 #[test]
-fn what_has_volumes_is_not_whole_or_does_not_say_how_it_moves_stays() {
+fn a_workload_with_volumes_missing_tasks_or_no_move_policy_stays() {
     let full = |change: &dyn Fn(&mut Value)| {
         let mut world = World::new();
         let agents = machines(&mut world, ["a"; 2]);
@@ -220,7 +220,7 @@ fn an_agent_is_emptied_where_all_that_it_runs_is_packed_and_has_a_place_on_other
     }
 }
 
-/// The placement of tasks that say `with` or `without` of a Service, by zones.
+/// The placement of tasks that are `with` or `without` a Service, by zone.
 fn tied(rule: &str, name: &str) -> Value {
     let mut constraint = json!({"attribute": "zone"});
     constraint[rule] = json!(format!("Service/{name}"));
@@ -261,7 +261,7 @@ fn the_last_task_that_another_has_to_be_with_stays() {
     assert_eq!(plan(&world, USUAL), ["app.1 agt_1 agt_2 Fuller"]);
 }
 
-/// A leader with one machine, and a task there that was asked to move.
+/// A leader with one agent, and a task there that was asked to move.
 fn with_one_that_moves() -> (Leader, AgentId, TaskId) {
     let mut leader = Leader::new();
     let world = &mut leader.world;
@@ -280,7 +280,7 @@ fn settle(world: &mut World, agent: AgentId) {
     }));
 }
 
-/// How many tasks are offered room in the next round.
+/// How many tasks fit the offers of the next round.
 fn offers(leader: &mut Leader) -> u32 {
     let turns = leader.plan().turns;
     turns.iter().for_each(|turn| leader.nothing(turn));
@@ -289,7 +289,7 @@ fn offers(leader: &mut Leader) -> u32 {
 }
 
 #[test]
-fn nothing_comes_to_an_agent_that_a_task_is_to_leave_and_what_has_not_gone_in_time_stays() {
+fn nothing_moves_to_an_agent_that_a_task_is_leaving_and_a_late_move_is_cancelled() {
     let (mut leader, agent, task) = with_one_that_moves();
     assert!(
         leader

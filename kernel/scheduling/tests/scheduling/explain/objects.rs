@@ -27,12 +27,12 @@ fn reasons(leader: &Leader) -> Vec<String> {
 }
 
 #[test]
-fn a_launch_that_was_refused_is_told_for_a_minute_though_later_turns_ask_for_nothing() {
+fn a_refused_launch_is_reported_for_a_minute_although_later_turns_have_no_demand() {
     let mut leader = Leader::new();
     let workload = leader.world.serve(&service("web"), spec("a", 1));
     let turn = leader.one();
     let nowhere = alone(launch(workload, 1, 3, AgentId(99)));
-    leader.count(&turn, |wish| wish.operations = vec![nowhere]);
+    leader.count(&turn, |request| request.operations = vec![nowhere]);
     let turn = leader.one();
     leader.count(&turn, |_| ());
     assert!(leader.is_quiet());
@@ -43,7 +43,7 @@ fn a_launch_that_was_refused_is_told_for_a_minute_though_later_turns_ask_for_not
 }
 
 #[test]
-fn a_service_that_does_not_get_on_is_told_what_its_seat_waits_for() {
+fn a_stalled_service_reports_what_its_seat_waits_for() {
     let mut leader = Leader::new();
     let workload = leader.world.serve(&service("web"), spec("a", 1));
     leader.memory.set_loaded_components(Arc::default());
@@ -53,9 +53,9 @@ fn a_service_that_does_not_get_on_is_told_what_its_seat_waits_for() {
     let turn = leader.one();
     assert_eq!(reasons(&leader), ["TurnUnderWay"]);
     let due = ClusterTime(leader.world.now.0 + 5000);
-    leader.count(&turn, |wish| {
-        wish.wake_at = Some(due);
-        wish.operations = vec![alone(Op::SetStatus {
+    leader.count(&turn, |request| {
+        request.wake_at = Some(due);
+        request.operations = vec![alone(Op::SetStatus {
             workload,
             generation: 1,
             health: Health::Progressing,
@@ -81,7 +81,7 @@ fn a_service_that_does_not_get_on_is_told_what_its_seat_waits_for() {
 }
 
 #[test]
-fn a_specification_that_says_nothing_of_its_tasks_is_blamed_for_what_it_lacks() {
+fn a_specification_without_a_template_is_explained_by_what_it_lacks() {
     let mut world = World::new();
     let workload = world.serve(&service("web"), json!({"command": "a"}));
     let why = |generation| explain_demand(&world.state, &demand(1, workload, generation, 1));
@@ -91,9 +91,9 @@ fn a_specification_that_says_nothing_of_its_tasks_is_blamed_for_what_it_lacks() 
 }
 
 #[test]
-fn what_no_agent_could_ever_take_is_said_as_soon_as_it_is_wanted() {
+fn an_infeasible_demand_is_reported_immediately() {
     let constraint = json!([{"attribute": "disk", "is": "ssd"}]);
-    for (field, value, reason, said) in [
+    for (field, value, reason, reported) in [
         (
             "/resources/cpus",
             json!("1000000"),
@@ -133,15 +133,15 @@ fn what_no_agent_could_ever_take_is_said_as_soon_as_it_is_wanted() {
         let (world, key) = (&leader.world, service("web"));
         let lines = explain_object(&world.state, &leader.memory, &key, world.now).unwrap();
         assert_eq!(lines[0].reason, reason);
-        assert!(lines[0].message.contains(said), "{}", lines[0].message);
-        // While it waits, nobody looks again.
+        assert!(lines[0].message.contains(reported), "{}", lines[0].message);
+        // While it waits, it is not evaluated again.
         leader.settle();
         assert_eq!(leader.plan().wake_at, None);
     }
 }
 
 #[test]
-fn room_that_a_scheduler_has_left_is_told_as_that() {
+fn capacity_that_a_scheduler_declined_is_reported_as_declined() {
     let mut leader = Leader::new();
     leader.world.agent(4, 1024);
     leader.wanting("default", 1);
@@ -153,14 +153,14 @@ fn room_that_a_scheduler_has_left_is_told_as_that() {
 }
 
 #[test]
-fn what_would_let_a_task_start_is_said() {
+fn why_suggests_what_would_let_a_task_start() {
     let placed = |constraint: serde_json::Value| {
         let mut web = spec("a", 2);
         web["placement"] = json!({"constraints": [constraint]});
         web
     };
     let four = json!([{"name": "a"}, {"name": "b"}, {"name": "c"}, {"name": "d"}]);
-    for (web, runs, said) in [
+    for (web, runs, reported) in [
         (
             template("a", 3000, 1),
             true,
@@ -200,23 +200,23 @@ fn what_would_let_a_task_start_is_said() {
             world.launch(&service("web"), 0, agent);
         }
         let why = explain_demand(&world.state, &demand(1, workload, 1, 1));
-        assert!(why.message.contains(said), "{}", why.message);
+        assert!(why.message.contains(reported), "{}", why.message);
     }
 }
 
 #[test]
-fn of_very_many_demands_of_an_object_the_first_are_told_and_the_rest_counted() {
+fn the_first_of_many_demands_are_listed_and_the_rest_counted() {
     let mut leader = Leader::new();
     let workload = leader.world.serve(&service("web"), spec("a", 1));
     let turn = leader.one();
-    leader.count(&turn, |wish| {
+    leader.count(&turn, |request| {
         let rows = (0..5000).map(|key| demand(key, workload, 1, 1));
-        wish.demand = Some(rows.collect());
+        request.demand = Some(rows.collect());
     });
     let (world, key) = (&leader.world, service("web"));
     let lines = explain_object(&world.state, &leader.memory, &key, world.now).unwrap();
-    let told = lines.iter().filter(|line| line.reason == "NoAgents");
-    assert_eq!(told.count(), 10);
+    let reported = lines.iter().filter(|line| line.reason == "NoAgents");
+    assert_eq!(reported.count(), 10);
     let rest = "its scheduler has 4990 more demands for it";
     assert!(lines.iter().any(|line| line.message == rest), "{lines:?}");
 }
@@ -226,8 +226,8 @@ fn a_service_that_is_healthy_waits_for_nothing() {
     let mut leader = Leader::new();
     let workload = leader.world.serve(&service("web"), spec("a", 1));
     let turn = leader.one();
-    leader.count(&turn, |wish| {
-        wish.operations = vec![alone(Op::SetStatus {
+    leader.count(&turn, |request| {
+        request.operations = vec![alone(Op::SetStatus {
             workload,
             generation: 1,
             health: Health::Healthy,
@@ -245,20 +245,20 @@ fn only_the_newest_task_of_a_slot_explains_anything() {
     let agent = leader.world.agent(4, 1024);
     leader.world.serve(&service("web"), spec("a", 2));
     let first = leader.world.launch(&service("web"), 0, agent);
-    let said = |leader: &Leader| {
+    let reported = |leader: &Leader| {
         let (world, key) = (&leader.world, service("web"));
         let lines = explain_object(&world.state, &leader.memory, &key, world.now).unwrap();
         lines.iter().filter(|line| line.reason == "Task").count()
     };
     leader.world.say(first, TaskState::Failed);
-    assert_eq!(said(&leader), 1);
+    assert_eq!(reported(&leader), 1);
     let second = leader.world.launch(&service("web"), 0, agent);
     leader.world.say(second, TaskState::Running);
-    assert_eq!(said(&leader), 0);
+    assert_eq!(reported(&leader), 0);
 }
 
 #[test]
-fn one_task_is_and_several_are_on_an_agent_that_is_away() {
+fn tasks_on_an_unreachable_agent_are_reported_in_singular_and_plural() {
     let mut leader = Leader::new();
     let agent = leader.world.agent(4, 1024);
     for (name, instances) in [("web", 2), ("api", 1)] {
@@ -268,7 +268,7 @@ fn one_task_is_and_several_are_on_an_agent_that_is_away() {
         }
     }
     leader.world.set_agent(agent, AgentState::Unreachable);
-    let said = |name: &str| {
+    let reported = |name: &str| {
         let (world, key) = (&leader.world, service(name));
         let lines = explain_object(&world.state, &leader.memory, &key, world.now).unwrap();
         let away = lines
@@ -276,7 +276,7 @@ fn one_task_is_and_several_are_on_an_agent_that_is_away() {
             .find(|line| line.reason == "AgentUnreachable");
         away.unwrap().message
     };
-    let (two, one) = (said("web"), said("api"));
+    let (two, one) = (reported("web"), reported("api"));
     let two_are = format!("web.0 and 1 more task are on {agent}, which");
     assert!(two.starts_with(&two_are), "{two}");
     assert!(
@@ -286,7 +286,7 @@ fn one_task_is_and_several_are_on_an_agent_that_is_away() {
 }
 
 #[test]
-fn of_very_many_tasks_the_first_are_told_and_the_rest_counted() {
+fn the_first_of_many_tasks_are_listed_and_the_rest_counted() {
     let mut leader = Leader::new();
     let world = &mut leader.world;
     let (agent, key) = (world.agent(4, 1024), service("web"));

@@ -14,7 +14,7 @@ use crate::support::source_reports::{declare, fault, held_for, report};
 use crate::support::world::{SOURCE, World, desired, revision, service, service_in, spec};
 
 #[test]
-fn an_object_that_was_never_accepted_is_explained_by_what_its_source_says() {
+fn an_object_that_was_never_accepted_is_explained_by_the_report_of_its_source() {
     let mut world = World::new();
     world.serve(&service("web"), spec("a", 1));
     let absent = |world: &World, name: &str| {
@@ -31,18 +31,23 @@ fn an_object_that_was_never_accepted_is_explained_by_what_its_source_says() {
         errors: vec![fault(3)],
         ..report(9)
     }));
-    let told = absent(&world, "robin").unwrap();
-    assert_eq!(told.key, robin);
-    let lines = told.lines;
+    let explanation = absent(&world, "robin").unwrap();
+    assert_eq!(explanation.key, robin);
+    let lines = explanation.lines;
     let reasons: Vec<&str> = lines.iter().map(|line| line.reason.as_str()).collect();
     assert_eq!(reasons, ["WaitsForFramework", "NotAccepted", "Invalid"]);
     assert!(lines[2].message.starts_with("web.yaml:3:3: K0102"));
-    // A name that is not known may stand in the bad file.
-    let reasons =
-        |told: Absent| -> Vec<String> { told.lines.into_iter().map(|line| line.reason).collect() };
-    let told = absent(&world, "wren").unwrap();
-    assert_eq!(reasons(told), ["NotKnown", "NotAccepted", "Invalid"]);
-    // Or in a revision that is held, or that is not applied yet.
+    // An unknown name may be defined in the invalid file.
+    let reasons = |explanation: Absent| -> Vec<String> {
+        explanation
+            .lines
+            .into_iter()
+            .map(|line| line.reason)
+            .collect()
+    };
+    let explanation = absent(&world, "wren").unwrap();
+    assert_eq!(reasons(explanation), ["NotKnown", "NotAccepted", "Invalid"]);
+    // Or in a revision that is blocked, or that is not applied yet.
     let held = Held {
         reason: HoldReason::ForcePush,
         ..Held::default()
@@ -51,12 +56,12 @@ fn an_object_that_was_never_accepted_is_explained_by_what_its_source_says() {
         holds: vec![held],
         ..report(8)
     }));
-    let told = absent(&world, "wren").unwrap();
-    assert_eq!(reasons(told), ["NotKnown", "ForcePush"]);
+    let explanation = absent(&world, "wren").unwrap();
+    assert_eq!(reasons(explanation), ["NotKnown", "ForcePush"]);
     world.done(Command::ReportSource(report(7)));
-    let told = absent(&world, "wren").unwrap();
-    assert_eq!(reasons(told), ["NotKnown", "NotAccepted"]);
-    // Where all is accepted, there is no such object, whatever else is said of the source.
+    let explanation = absent(&world, "wren").unwrap();
+    assert_eq!(reasons(explanation), ["NotKnown", "NotAccepted"]);
+    // If everything is accepted, there is no such object, whatever else the source reports.
     let drift = Fault::for_file(Code::TooMuchDrift, "", "5 more drift items", "");
     world.done(Command::ReportSource(SourceReport {
         observed: world.applied(SOURCE),
@@ -64,7 +69,7 @@ fn an_object_that_was_never_accepted_is_explained_by_what_its_source_says() {
         ..report(7)
     }));
     assert_eq!(absent(&world, "wren"), None);
-    // What the plan says of an accepted object is among its reasons.
+    // The plan's report on an accepted object is among its reasons.
     world.done(Command::ReportSource(SourceReport {
         kept: vec![Kept {
             object: service("web"),
@@ -91,17 +96,24 @@ fn an_object_that_was_removed_is_explained_by_its_revision_and_by_no_hold_of_ano
         source: "Source/other".to_owned(),
         ..held_for(HoldReason::PruneGuard, Some(revision(9)))
     }));
-    let told = explain_absent(&world.state, None, &web.namespace, "web").unwrap();
-    assert_eq!(told.key, web);
-    let reasons: Vec<&str> = told.lines.iter().map(|it| it.reason.as_str()).collect();
+    let explanation = explain_absent(&world.state, None, &web.namespace, "web").unwrap();
+    assert_eq!(explanation.key, web);
+    let reasons: Vec<&str> = explanation
+        .lines
+        .iter()
+        .map(|it| it.reason.as_str())
+        .collect();
     assert_eq!(reasons, ["Removed"]);
     let applied = world.applied(SOURCE).unwrap();
     let by = format!("by revision {} of {SOURCE}", applied.short());
-    assert!(told.lines[0].message.ends_with(&by), "{told:?}");
+    assert!(
+        explanation.lines[0].message.ends_with(&by),
+        "{explanation:?}"
+    );
 }
 
 #[test]
-fn where_more_objects_wait_than_are_listed_that_is_said_of_each_that_may_be_among_them() {
+fn a_truncated_list_of_waiting_objects_is_mentioned_for_each_that_it_may_omit() {
     let mut world = World::new();
     let web = service("web");
     world.serve(&web, spec("a", 1));
@@ -115,7 +127,7 @@ fn where_more_objects_wait_than_are_listed_that_is_said_of_each_that_may_be_amon
         reason: KeptReason::WaitsWithOthers,
         message: format!("the cause in {namespace}"),
     };
-    for (observed, mut kept, is_said) in [
+    for (observed, mut kept, is_reported) in [
         (Some(revision(9)), Vec::new(), true),
         (Some(revision(9)), vec![listed], false),
         (world.applied(SOURCE), Vec::new(), false),
@@ -129,10 +141,10 @@ fn where_more_objects_wait_than_are_listed_that_is_said_of_each_that_may_be_amon
         }));
         let (memory, now) = (RoundMemory::default(), world.state.time);
         let lines = explain_object(&world.state, &memory, &web, now).unwrap();
-        assert_eq!(lines.iter().any(|it| it.reason == "MayWait"), is_said);
-        let tells = |message: &str| lines.iter().any(|it| it.message == message);
-        assert_eq!(tells("the cause in default"), is_said);
-        assert!(!tells("the cause in bank"));
+        assert_eq!(lines.iter().any(|it| it.reason == "MayWait"), is_reported);
+        let reports = |message: &str| lines.iter().any(|it| it.message == message);
+        assert_eq!(reports("the cause in default"), is_reported);
+        assert!(!reports("the cause in bank"));
         let new = explain_absent(&world.state, None, &web.namespace, "wren").unwrap();
         assert!(new.lines.iter().any(|it| it.reason == "MayWait"));
     }

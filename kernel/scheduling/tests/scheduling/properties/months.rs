@@ -1,6 +1,6 @@
-//! Months of a cluster: agents come, are drained, are away, come back and go for good; namespaces
-//! get limits and reservations and lose them; leaders change; turns are void, lost and proposed
-//! twice; and one scheduler lies. What must hold is checked at each step.
+//! Months of a cluster: agents join, are drained, become unreachable, return and are removed;
+//! namespaces gain and lose limits and reservations; leaders change; turns abort, are lost and are
+//! proposed twice; and one scheduler is hostile. The invariants are checked at each step.
 
 use std::collections::BTreeSet;
 
@@ -24,8 +24,8 @@ use crate::eviction::quotas::{look, settle_after};
 use crate::leader::{Leader, trapped};
 use crate::support::world::{alone, demand, keeper, launch, service_in, spec, through_snapshot};
 
-/// Each has a Service and a scheduler. The tasks of the third start together, and the last
-/// scheduler lies.
+/// Each has a Service and a scheduler. The tasks of the third are a gang, and the last scheduler is
+/// hostile.
 const PATHS: [&str; 4] = ["a", "a/b", "a/b/c", "liar"];
 const HOUR: u64 = 3_600_000;
 
@@ -213,7 +213,7 @@ impl Scene {
                 return;
             }
         };
-        // Some of it is refused: nobody declares an agent gone that can be reached.
+        // Some of it is refused: a reachable agent cannot be declared gone.
         world.apply(command);
     }
 
@@ -242,8 +242,8 @@ impl Scene {
         panic!("there is no end of rounds");
     }
 
-    /// Takes what is offered as far as it is wanted, and says what is missing. Where the turn is
-    /// proposed twice it counts once.
+    /// Takes as much of the offers as it wants, and demands the rest. A turn that is proposed twice
+    /// counts once.
     fn take(&mut self, turn: &PlannedTurn, is_twice: bool) {
         let (id, offers) = (&turn.request.seat, &turn.request.offers);
         let state = &self.leader.world.state;
@@ -291,9 +291,9 @@ impl Scene {
             return self.leader.nothing(turn);
         }
         let again = operations.clone();
-        self.leader.count(turn, |wish| {
-            wish.operations = operations;
-            wish.demand = Some(rows);
+        self.leader.count(turn, |request| {
+            request.operations = operations;
+            request.demand = Some(rows);
         });
         if is_twice {
             let again = CommitTurn {
@@ -311,8 +311,7 @@ impl Scene {
         }
     }
 
-    /// Wants what no cluster has and what is not there, starts what it was not offered, and ends
-    /// what is not its own.
+    /// Demands the impossible, launches without an offer, and stops tasks that are not its own.
     fn lie(&mut self, turn: &PlannedTurn, luck: usize) {
         let world = &self.leader.world;
         let own = world.workload(&service_in("liar", "web"));
@@ -344,14 +343,14 @@ impl Scene {
         if operations.is_empty() && seat.refusals.is_empty() && *seat.demand == rows {
             return self.leader.nothing(turn);
         }
-        self.leader.count(turn, |wish| {
-            wish.operations = operations;
-            wish.demand = Some(rows);
+        self.leader.count(turn, |request| {
+            request.operations = operations;
+            request.demand = Some(rows);
         });
         assert_eq!(self.leader.world.live_in("liar"), 0);
     }
 
-    /// Lets agents do as they are told, limits be enforced, and hours go by.
+    /// Lets agents carry out their orders, enforces limits, and advances by hours.
     fn pass(&mut self, hours: u64) {
         let world = &mut self.leader.world;
         let live = world.state.tasks.iter();
@@ -382,7 +381,7 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(8))]
 
     #[test]
-    fn for_months_nobody_is_overlooked_nor_given_more_than_there_is_or_than_it_may(
+    fn over_months_no_seat_starves_or_exceeds_capacity_or_its_limit(
         steps in steps()
     ) {
         let mut scene = Scene::new();

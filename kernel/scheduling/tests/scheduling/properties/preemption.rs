@@ -18,25 +18,25 @@ use crate::support::world::{alone, demand, launch, service_in};
 
 /// A workload of a namespace of its own.
 #[derive(Debug, Clone)]
-struct Wish {
+struct WorkloadSpec {
     priority: i32,
     count: u32,
     cpus: u32,
-    /// How many of its tasks may be away, where it says so.
+    /// Its disruption budget, if it has one.
     most: Option<u32>,
     preempts: bool,
-    /// Whether its tasks start together.
+    /// Whether its tasks are a gang.
     is_gang: bool,
-    /// In which second it comes.
+    /// The second in which it is created.
     comes: u32,
 }
 
-fn wishes() -> impl Strategy<Value = Vec<Wish>> {
+fn workload_specs() -> impl Strategy<Value = Vec<WorkloadSpec>> {
     let priority = prop_oneof![Just(-5), Just(0), 1..4_i32];
     let most = prop_oneof![Just(None), (0..3_u32).prop_map(Some)];
     let how = (any::<bool>(), any::<bool>());
-    let wish = (priority, 1..6_u32, 1..4_u32, most, how, 0..30_u32);
-    let wish = wish.prop_map(|(priority, count, cpus, most, how, comes)| Wish {
+    let spec = (priority, 1..6_u32, 1..4_u32, most, how, 0..30_u32);
+    let spec = spec.prop_map(|(priority, count, cpus, most, how, comes)| WorkloadSpec {
         priority,
         count,
         cpus,
@@ -45,7 +45,7 @@ fn wishes() -> impl Strategy<Value = Vec<Wish>> {
         is_gang: how.1,
         comes,
     });
-    prop::collection::vec(wish, 2..6)
+    prop::collection::vec(spec, 2..6)
 }
 
 fn namespace(place: usize) -> String {
@@ -56,10 +56,10 @@ fn namespace(place: usize) -> String {
 struct Scene {
     leader: Leader,
     lookout: PreemptionPlanner,
-    wishes: Vec<Wish>,
+    workload_specs: Vec<WorkloadSpec>,
     slots: u32,
-    /// Who was ever told to give way.
-    told: BTreeSet<TaskId>,
+    /// The tasks that were ever chosen as victims.
+    notified: BTreeSet<TaskId>,
     /// The most tasks of each workload that have served at a time.
     peaks: BTreeMap<WorkloadId, u32>,
 }
@@ -91,22 +91,22 @@ impl Scene {
                 let state = &self.leader.world.state;
                 let live = state.live_tasks_of(workload);
                 let live = live.filter(|task| task.stop().is_none()).count() + operations.len();
-                let wish = &self.wishes[self.place_of(workload)];
-                let left = wish.count.saturating_sub(u32::try_from(live).unwrap());
+                let spec = &self.workload_specs[self.place_of(workload)];
+                let left = spec.count.saturating_sub(u32::try_from(live).unwrap());
                 let together = GangSpec {
                     min: left,
                     until: ClusterTime(0),
                 };
                 let rows = vec![Demand {
-                    together: wish.is_gang.then_some(together),
+                    together: spec.is_gang.then_some(together),
                     ..demand(1, workload, 1, left)
                 }];
                 if operations.is_empty() && *state.seats[seat].demand == rows {
                     self.leader.nothing(turn);
                 } else {
-                    self.leader.count(turn, |wish| {
-                        wish.operations = operations;
-                        wish.demand = Some(rows);
+                    self.leader.count(turn, |spec| {
+                        spec.operations = operations;
+                        spec.demand = Some(rows);
                     });
                 }
             }
@@ -114,8 +114,8 @@ impl Scene {
         panic!("there is no end of rounds");
     }
 
-    /// Has room made, and holds who is to give way against the rules.
-    fn make_room(&mut self) -> Result<(), TestCaseError> {
+    /// Preempts, and checks the victims against the rules.
+    fn preempt_for_demand(&mut self) -> Result<(), TestCaseError> {
         let serving = self.serving();
         for (workload, count) in &serving {
             let peak = self.peaks.entry(*workload).or_default();
@@ -138,21 +138,21 @@ impl Scene {
             let Some(claim) = &agent.claim else { continue };
             let workload = claim.workload.unwrap();
             let rank = world.state.priority_of(workload, claim.template);
-            let preempts = self.wishes[self.place_of(workload)].preempts;
+            let preempts = self.workload_specs[self.place_of(workload)].preempts;
             for task in &claim.leaving {
                 let task = world.seen(*task);
                 let own = world.state.priority_of(task.workload(), task.template());
                 prop_assert!(own < rank, "{own} gives way to {rank}");
                 prop_assert!(own.is_revocable() || preempts, "nobody allowed it");
-                self.told.insert(task.id());
+                self.notified.insert(task.id());
             }
         }
         for (workload, after) in self.serving() {
-            let wish = &self.wishes[self.place_of(workload)];
-            let had = self.peaks[&workload].min(wish.count);
-            let least = had.saturating_sub(wish.most.unwrap_or(had));
+            let spec = &self.workload_specs[self.place_of(workload)];
+            let had = self.peaks[&workload].min(spec.count);
+            let least = had.saturating_sub(spec.most.unwrap_or(had));
             let before = serving[&workload];
-            let is_kept = wish.priority < 0 || after == before || after >= least;
+            let is_kept = spec.priority < 0 || after == before || after >= least;
             prop_assert!(
                 is_kept,
                 "{after} of {before} are left, and {least} have to be"
@@ -161,7 +161,7 @@ impl Scene {
         Ok(())
     }
 
-    /// For how many tasks of a seat agents make room.
+    /// The number of a seat's tasks for which agents preempt.
     fn claimed_for(&self, seat: &SeatId) -> u32 {
         let state = &self.leader.world.state;
         let claims = state.agents.values().filter_map(|it| it.claim.as_ref());
@@ -186,7 +186,8 @@ impl Scene {
         all.map(|workload| (*workload, count(workload))).collect()
     }
 
-    /// Lets agents do as they are told, and a second go by. Says whether anything happened.
+    /// Lets agents carry out their orders, and advances one second. Returns whether anything
+    /// happened.
     fn pass(&mut self) -> bool {
         let world = &mut self.leader.world;
         let live = world.state.tasks.iter();
@@ -219,41 +220,41 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(48))]
 
     #[test]
-    fn only_the_lower_are_preempted_within_their_budgets_and_it_comes_to_an_end(
-        wishes in wishes(), agents in prop::collection::vec(2..8_u64, 1..4)
+    fn only_lower_priorities_are_preempted_within_their_budgets_and_preemption_terminates(
+        workload_specs in workload_specs(), agents in prop::collection::vec(2..8_u64, 1..4)
     ) {
         let mut leader = Leader::new();
         for cpus in agents {
             leader.world.agent(cpus, 65_536);
         }
-        for (place, wish) in wishes.iter().enumerate() {
-            let spec = json!({"maxPriority": wish.priority.max(0), "preempts": wish.preempts});
+        for (place, wanted) in workload_specs.iter().enumerate() {
+            let spec = json!({"maxPriority": wanted.priority.max(0), "preempts": wanted.preempts});
             allow(&mut leader.world, &namespace(place), spec);
         }
         let mut scene = Scene {
             leader,
             lookout: PreemptionPlanner::default(),
-            wishes: wishes.clone(),
+            workload_specs: workload_specs.clone(),
             slots: 0,
-            told: BTreeSet::new(),
+            notified: BTreeSet::new(),
             peaks: BTreeMap::new(),
         };
         let mut quiet = 0;
         for second in 0..600 {
-            for (place, wish) in wishes.iter().enumerate() {
-                if wish.comes != second {
+            for (place, wanted) in workload_specs.iter().enumerate() {
+                if wanted.comes != second {
                     continue;
                 }
-                let mut spec = ranked(wish.count, wish.priority);
-                spec["resources"]["cpus"] = json!(wish.cpus.to_string());
-                if let Some(most) = wish.most {
+                let mut spec = ranked(wanted.count, wanted.priority);
+                spec["resources"]["cpus"] = json!(wanted.cpus.to_string());
+                if let Some(most) = wanted.most {
                     spec["update"] = json!({"maxUnavailable": most});
                 }
                 scene.leader.world.serve(&service_in(&namespace(place), "web"), spec);
             }
             let before = scene.leader.world.state.last_task;
             scene.take();
-            scene.make_room()?;
+            scene.preempt_for_demand()?;
             let has_moved = scene.pass() || scene.leader.world.state.last_task != before;
             quiet = if has_moved || second < 30 { 0 } else { quiet + 1 };
             if quiet > 90 {
@@ -261,9 +262,9 @@ proptest! {
             }
         }
         prop_assert!(quiet > 90, "it goes on and on");
-        // Each task gives way once, and each that took its place has a higher priority.
-        let most: u32 = wishes.iter().map(|wish| wish.count).sum();
-        let told = u32::try_from(scene.told.len()).unwrap();
-        prop_assert!(told <= most * u32::try_from(wishes.len()).unwrap(), "{told} gave way");
+        // Each task is preempted once, and each that took its place has a higher priority.
+        let most: u32 = workload_specs.iter().map(|wanted| wanted.count).sum();
+        let notified = u32::try_from(scene.notified.len()).unwrap();
+        prop_assert!(notified <= most * u32::try_from(workload_specs.len()).unwrap(), "{notified} gave way");
     }
 }

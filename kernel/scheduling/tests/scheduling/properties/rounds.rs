@@ -22,7 +22,7 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(32))]
 
     #[test]
-    fn offers_never_exceed_what_is_free_and_rounds_come_to_an_end(steps in steps(40)) {
+    fn offers_never_exceed_free_capacity_and_rounds_terminate(steps in steps(40)) {
         let mut memory = RoundMemory::default();
         for one in run(&steps) {
             let round = plan_round(&one.after, &mut memory, one.after.time);

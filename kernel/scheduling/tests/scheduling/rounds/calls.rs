@@ -67,9 +67,9 @@ fn a_call_asks_its_seat_once_and_is_there_until_its_one_answer() {
     let mut leader = leader();
     let first = ask(&mut leader, "feed");
     let turn = leader.one();
-    let told = turn.request.calls.first().unwrap();
-    assert_eq!((told.id, told.verb.as_str()), (first, "feed"));
-    assert_eq!(&*told.arguments, r#"{"n":1}"#);
+    let reported = turn.request.calls.first().unwrap();
+    assert_eq!((reported.id, reported.verb.as_str()), (first, "feed"));
+    assert_eq!(&*reported.arguments, r#"{"n":1}"#);
     commit(&mut leader, &turn, Vec::new());
     assert!(leader.is_quiet(), "it may take its time");
     let second = ask(&mut leader, "sing");
@@ -91,10 +91,10 @@ fn a_call_asks_its_seat_once_and_is_there_until_its_one_answer() {
 }
 
 #[test]
-fn a_call_that_voids_turns_is_told_ever_later_and_keeps_nothing_else_back() {
+fn a_call_that_aborts_turns_backs_off_and_blocks_nothing_else() {
     let mut leader = leader();
     ask(&mut leader, "trap");
-    let (mut told, mut others) = (Vec::new(), Vec::new());
+    let (mut reported, mut others) = (Vec::new(), Vec::new());
     for second in 0..20 {
         if let Some(turn) = leader.plan().turns.first() {
             if turn.request.calls.is_empty() {
@@ -103,12 +103,12 @@ fn a_call_that_voids_turns_is_told_ever_later_and_keeps_nothing_else_back() {
             } else {
                 let now = leader.world.now;
                 leader.memory.turn_aborted(turn, &trapped(), now);
-                told.push(second);
+                reported.push(second);
             }
         }
         leader.world.wait(1000);
     }
-    assert_eq!(told, [0, 2, 5, 10, 19]);
+    assert_eq!(reported, [0, 2, 5, 10, 19]);
     assert_eq!(others, [1, 3, 6, 11]);
 }
 
@@ -152,20 +152,20 @@ fn tripping(trap: Index) -> impl Fn(&[Index]) -> Answers {
 }
 
 #[test]
-fn a_call_that_voids_turns_keeps_back_none_that_came_with_it_or_after_it() {
+fn a_call_that_aborts_turns_blocks_no_simultaneous_or_later_call() {
     let mut leader = leader();
     let [before, trap, after] = ["feed", "trap", "sing"].map(|verb| ask(&mut leader, verb));
-    let told = [
+    let reported = [
         (0, vec![before, trap, after]),
         (1, vec![before]),
         (1, vec![trap]),
         (2, vec![after]),
         (3, vec![trap]),
     ];
-    assert_eq!(play(&mut leader, 5, tripping(trap)), told);
+    assert_eq!(play(&mut leader, 5, tripping(trap)), reported);
     let later = ask(&mut leader, "feed");
     assert_eq!(play(&mut leader, 1, tripping(trap)), [(0, vec![later])]);
-    // When nobody waits for it any more, all is as before.
+    // Once the call has expired, all is as before.
     play(&mut leader, 700, tripping(trap));
     let state = &leader.world.state;
     assert_eq!(leader.memory.failing(state, &seat("default")), None);
@@ -173,12 +173,12 @@ fn a_call_that_voids_turns_keeps_back_none_that_came_with_it_or_after_it() {
 }
 
 #[test]
-fn calls_that_void_turns_only_together_are_told_ever_later() {
+fn calls_that_abort_turns_only_together_back_off() {
     let mut leader = leader();
     ask(&mut leader, "feed");
     ask(&mut leader, "sing");
-    let told = play(&mut leader, 20, |calls| (calls.len() < 2).then(Vec::new));
-    let together = told.iter().filter(|(_, calls)| calls.len() == 2);
+    let reported = play(&mut leader, 20, |calls| (calls.len() < 2).then(Vec::new));
+    let together = reported.iter().filter(|(_, calls)| calls.len() == 2);
     let seconds: Vec<u64> = together.map(|(second, _)| *second).collect();
     assert_eq!(seconds, [0, 2, 5, 10, 19]);
     let failing = leader
@@ -188,7 +188,7 @@ fn calls_that_void_turns_only_together_are_told_ever_later() {
 }
 
 #[test]
-fn a_call_whose_turn_was_void_for_another_cause_is_not_tied_to_one_that_traps() {
+fn a_call_whose_turn_aborted_for_another_cause_is_not_tied_to_one_that_traps() {
     let mut leader = leader();
     let trap = ask(&mut leader, "trap");
     play(&mut leader, 40, tripping(trap));
@@ -198,7 +198,7 @@ fn a_call_whose_turn_was_void_for_another_cause_is_not_tied_to_one_that_traps() 
 }
 
 #[test]
-fn a_call_that_takes_its_time_is_shown_again_after_turns_without_it() {
+fn a_slow_call_is_shown_again_after_turns_without_it() {
     let mut leader = leader();
     let slow = ask(&mut leader, "feed");
     play(&mut leader, 1, |_| Some(Vec::new()));
@@ -227,9 +227,9 @@ fn a_call_that_was_overtaken_is_shown_after_a_reset_and_by_the_next_leader() {
 }
 
 #[test]
-fn why_tells_of_a_call_that_voids_turns_until_one_is_answered() {
+fn why_reports_a_call_that_aborts_turns_until_one_is_answered() {
     let mut leader = leader();
-    let is_told = |leader: &Leader| {
+    let is_reported = |leader: &Leader| {
         let world = &leader.world;
         let lines = explain_object(&world.state, &leader.memory, &service("web"), world.now);
         let mut lines = lines.unwrap().into_iter();
@@ -241,15 +241,15 @@ fn why_tells_of_a_call_that_voids_turns_until_one_is_answered() {
     leader.world.wait(1000);
     let without_it = leader.one();
     commit(&mut leader, &without_it, Vec::new());
-    assert!(is_told(&leader));
+    assert!(is_reported(&leader));
     leader.world.wait(1000);
     let turn = leader.one();
     commit(&mut leader, &turn, vec![reply(call, "1")]);
-    assert!(!is_told(&leader));
+    assert!(!is_reported(&leader));
 }
 
 #[test]
-fn so_many_calls_wait_at_most_and_after_ten_minutes_they_expire() {
+fn pending_calls_are_limited_and_expire_after_ten_minutes() {
     let mut leader = leader();
     for _ in 0..64 {
         ask(&mut leader, "feed");
@@ -263,7 +263,7 @@ fn so_many_calls_wait_at_most_and_after_ten_minutes_they_expire() {
 }
 
 #[test]
-fn what_is_too_long_or_for_nobody_or_nowhere_is_refused() {
+fn a_call_that_is_too_long_or_has_no_framework_or_namespace_is_refused() {
     let mut leader = leader();
     let arguments = "1".repeat((64 << 10) + 1);
     let long = CallFramework {
@@ -271,7 +271,7 @@ fn what_is_too_long_or_for_nobody_or_nowhere_is_refused() {
         ..call("feed")
     };
     let framework = "nobody".to_owned();
-    let nobody = CallFramework {
+    let unknown = CallFramework {
         framework,
         ..call("feed")
     };
@@ -281,7 +281,7 @@ fn what_is_too_long_or_for_nobody_or_nowhere_is_refused() {
     };
     for (call, code) in [
         (long, Code::RequestLimitExceeded),
-        (nobody, Code::NoSuchObject),
+        (unknown, Code::NoSuchObject),
         (nowhere, Code::NoSuchObject),
     ] {
         let refusal = leader.world.refused(Command::CallFramework(call));

@@ -29,7 +29,7 @@ fn a_probation_lasts_its_time_and_until_each_seat_has_had_a_turn() {
 }
 
 #[test]
-fn turns_that_fail_over_what_is_said_are_strikes_though_others_count_in_between() {
+fn turns_that_fail_on_messages_are_strikes_although_others_commit_in_between() {
     let (mut world, _) = on_probation(0);
     world.done(Command::CallFramework(CallFramework {
         framework: "birds".to_owned(),

@@ -1,4 +1,4 @@
-//! Turns that are under way, seats that talk to themselves, and that nobody is overlooked.
+//! Turns in flight, changes that a seat causes itself, and that no seat is overlooked.
 
 use std::sync::Arc;
 
@@ -32,7 +32,7 @@ fn overlooked(leader: &mut Leader) -> Vec<String> {
 }
 
 #[test]
-fn a_seat_whose_turn_is_under_way_is_left_alone_and_sees_later_what_has_come_meanwhile() {
+fn a_seat_with_a_running_turn_is_skipped_and_sees_the_changes_later() {
     let mut leader = Leader::new();
     leader.world.serve(&service("web"), spec("a", 1));
     let turn = leader.one();
@@ -86,7 +86,7 @@ fn a_component_that_is_still_being_loaded_keeps_its_own_seats_waiting_and_no_oth
 }
 
 #[test]
-fn room_that_a_turn_under_way_was_shown_is_kept_for_it() {
+fn capacity_offered_to_a_running_turn_is_reserved_for_it() {
     let mut leader = Leader::new();
     let agent = leader.world.agent(4, 1024);
     leader.wanting("a", 3);
@@ -98,14 +98,14 @@ fn room_that_a_turn_under_way_was_shown_is_kept_for_it() {
     assert_eq!(offered(&second), [(agent, 1)], "three of four are kept");
     // It takes one of three; what it leaves is free for the other.
     let workload = leader.world.workload(&service_in("a", "web"));
-    leader.count(&first, |wish| {
-        wish.operations = vec![alone(launch(workload, 1, 0, agent))];
-        wish.demand = Some(Vec::new());
+    leader.count(&first, |request| {
+        request.operations = vec![alone(launch(workload, 1, 0, agent))];
+        request.demand = Some(Vec::new());
     });
     let workload = leader.world.workload(&service_in("b", "web"));
-    leader.count(&second, |wish| {
-        wish.operations = vec![alone(launch(workload, 1, 0, agent))];
-        wish.demand = Some(vec![demand(1, workload, 1, 2)]);
+    leader.count(&second, |request| {
+        request.operations = vec![alone(launch(workload, 1, 0, agent))];
+        request.demand = Some(vec![demand(1, workload, 1, 2)]);
     });
     let round = leader.plan();
     let again = round
@@ -117,7 +117,7 @@ fn room_that_a_turn_under_way_was_shown_is_kept_for_it() {
 }
 
 #[test]
-fn what_a_turn_has_launched_counts_once_before_the_leader_hears_that_it_has_counted() {
+fn the_launches_of_a_turn_count_once_before_the_leader_sees_its_commit() {
     let mut leader = Leader::new();
     let agent = leader.world.agent(4, 1024);
     let busy = service_in("busy", "web");
@@ -148,7 +148,7 @@ fn what_a_turn_has_launched_counts_once_before_the_leader_hears_that_it_has_coun
 }
 
 #[test]
-fn what_tasks_leave_that_take_less_than_was_offered_is_shown_to_whoever_waits() {
+fn the_unused_part_of_an_offer_goes_to_waiting_seats() {
     let mut leader = Leader::new();
     let agent = leader.world.agent(2, 1024);
     leader.wanting("a", 2);
@@ -173,9 +173,9 @@ fn what_tasks_leave_that_take_less_than_was_offered_is_shown_to_whoever_waits() 
         ..TurnOutcome::default()
     };
     leader.memory.record_outcome(&first, &outcome);
-    leader.count(&first, |wish| {
-        wish.operations = outcome.operations;
-        wish.demand = outcome.demand;
+    leader.count(&first, |request| {
+        request.operations = outcome.operations;
+        request.demand = outcome.demand;
     });
     let round = leader.plan();
     let mut turns = round.turns.iter();
@@ -183,15 +183,15 @@ fn what_tasks_leave_that_take_less_than_was_offered_is_shown_to_whoever_waits() 
     assert_eq!(offered(waiting), [(agent, 1)]);
 }
 
-/// Has a turn that is shown a new workload want so many tasks of it.
+/// Makes a turn that is shown a new workload demand this many tasks of it.
 fn want(leader: &mut Leader, turn: &PlannedTurn, count: u32) {
     let workload = turn.request.changed.workloads[0].id;
     let wanted = demand(1, workload, 1, count);
-    leader.count(turn, |wish| wish.demand = Some(vec![wanted]));
+    leader.count(turn, |request| request.demand = Some(vec![wanted]));
 }
 
 #[test]
-fn whoever_says_first_what_it_wants_leaves_their_share_to_others_that_begin_with_it() {
+fn the_first_seat_to_declare_demand_leaves_a_share_for_those_that_start_with_it() {
     for is_in_time in [true, false] {
         let mut leader = Leader::new();
         let agent = leader.world.agent(11, 4096);
@@ -234,7 +234,7 @@ fn hundred() -> (Leader, Vec<PlannedTurn>) {
 }
 
 #[test]
-fn of_a_hundred_that_begin_together_the_last_to_speak_has_its_share_too() {
+fn the_last_of_a_hundred_seats_to_declare_demand_gets_its_share_too() {
     for hangs in [false, true] {
         let (mut leader, mut turns) = hundred();
         let hanging = hangs.then(|| turns.remove(0));
@@ -262,32 +262,32 @@ fn of_a_hundred_that_begin_together_the_last_to_speak_has_its_share_too() {
 }
 
 #[test]
-fn whoever_takes_turn_after_turn_while_the_others_begin_has_its_share_too() {
+fn a_seat_that_takes_many_turns_while_the_others_start_gets_its_share_too() {
     // Its second turn ends soon, or after those of all others.
     for is_slow in [false, true] {
         let (mut leader, mut turns) = hundred();
         let busy = turns.remove(0);
-        let go_on = |leader: &mut Leader, turn: &PlannedTurn| {
+        let resume = |leader: &mut Leader, turn: &PlannedTurn| {
             let wanted = demand(1, busy.request.changed.workloads[0].id, 1, 3);
             let now = leader.world.now;
-            leader.count(turn, |wish| {
-                (wish.demand, wish.wake_at) = (Some(vec![wanted]), Some(now));
+            leader.count(turn, |request| {
+                (request.demand, request.wake_at) = (Some(vec![wanted]), Some(now));
             });
         };
-        go_on(&mut leader, &busy);
-        let mut under_way = leader.plan().turns;
+        resume(&mut leader, &busy);
+        let mut in_flight = leader.plan().turns;
         for turn in &turns {
-            if !is_slow && let Some(own) = under_way.pop() {
-                go_on(&mut leader, &own);
+            if !is_slow && let Some(own) = in_flight.pop() {
+                resume(&mut leader, &own);
             }
-            under_way.extend(leader.plan().turns);
+            in_flight.extend(leader.plan().turns);
             assert_eq!(overlooked(&mut leader), [] as [String; 0]);
             leader.world.wait(20);
             want(&mut leader, turn, 3);
         }
-        if let Some(own) = under_way.pop() {
+        if let Some(own) = in_flight.pop() {
             assert!(leader.is_quiet(), "the others take all");
-            go_on(&mut leader, &own);
+            resume(&mut leader, &own);
         }
         let turns = leader.plan().turns;
         let served = turns.iter().filter(|turn| !offered(turn).is_empty());
@@ -296,7 +296,7 @@ fn whoever_takes_turn_after_turn_while_the_others_begin_has_its_share_too() {
 }
 
 #[test]
-fn nobody_waits_longer_than_5_seconds_for_what_others_may_want() {
+fn no_seat_waits_longer_than_5_seconds_for_the_demand_of_others() {
     let (mut leader, turns) = hundred();
     let since = leader.world.now;
     for turn in &turns {
@@ -310,7 +310,7 @@ fn nobody_waits_longer_than_5_seconds_for_what_others_may_want() {
 }
 
 #[test]
-fn whoever_wants_no_more_than_its_part_of_what_is_free_waits_for_nobody() {
+fn a_seat_within_its_share_of_free_capacity_does_not_wait() {
     let mut leader = Leader::new();
     let agent = leader.world.agent(12, 4096);
     for namespace in ["a", "b", "c"] {
@@ -334,7 +334,7 @@ fn whoever_wants_no_more_than_its_part_of_what_is_free_waits_for_nobody() {
 }
 
 #[test]
-fn a_part_of_what_is_free_is_smaller_beside_whoever_weighs_more_or_is_guaranteed_some() {
+fn a_share_of_free_capacity_is_smaller_beside_a_higher_weight_or_a_guarantee() {
     let beside = [
         (json!({}), false),
         (json!({"weight": 2}), true),
@@ -358,7 +358,7 @@ fn a_part_of_what_is_free_is_smaller_beside_whoever_weighs_more_or_is_guaranteed
 }
 
 #[test]
-fn a_small_part_is_not_taken_from_whoever_waits_with_a_guarantee_or_a_higher_priority() {
+fn a_small_share_is_not_taken_from_a_waiting_seat_with_a_guarantee_or_a_higher_priority() {
     let beside = [
         (json!({"guarantee": {"cpus": "9"}}), 0),
         (json!({"maxPriority": 1}), 1),
@@ -388,7 +388,7 @@ fn a_small_part_is_not_taken_from_whoever_waits_with_a_guarantee_or_a_higher_pri
 }
 
 #[test]
-fn room_of_a_void_turn_is_free_again() {
+fn the_offers_of_an_aborted_turn_are_free_again() {
     let mut leader = Leader::new();
     let agent = leader.world.agent(2, 1024);
     leader.wanting("a", 2);
@@ -415,12 +415,12 @@ fn status(leader: &Leader, message: &str) -> Op {
 }
 
 #[test]
-fn the_status_that_a_seat_says_is_no_news_to_it() {
+fn a_status_that_a_seat_sets_is_not_a_change_for_it() {
     let mut leader = Leader::new();
     leader.world.serve(&service("web"), spec("a", 1));
     let turn = leader.one();
     let op = status(&leader, "it is 12:01");
-    leader.count(&turn, |wish| wish.operations = vec![alone(op)]);
+    leader.count(&turn, |request| request.operations = vec![alone(op)]);
     assert!(leader.is_quiet());
     let task = {
         let agent = leader.world.agent(4, 1024);
@@ -449,8 +449,8 @@ fn a_demand_with_a_new_key_in_every_turn_is_paced() {
         };
         turns += 1;
         assert!(turns < 1000, "there is no end of turns");
-        leader.count(turn, |wish| {
-            wish.demand = Some(vec![demand(turns, workload, 1, 1)]);
+        leader.count(turn, |request| {
+            request.demand = Some(vec![demand(turns, workload, 1, 1)]);
         });
     }
     assert!(turns > 100, "a long pass is no chatter: {turns}");
@@ -464,17 +464,17 @@ fn a_demand_with_a_new_key_in_every_turn_is_paced() {
     );
     leader.world.now = until;
     let turn = leader.one();
-    leader.count(&turn, |wish| {
-        wish.demand = Some(vec![demand(turns + 1, workload, 1, 1)]);
+    leader.count(&turn, |request| {
+        request.demand = Some(vec![demand(turns + 1, workload, 1, 1)]);
     });
     assert!(leader.is_quiet());
-    // What comes from elsewhere is shown at once.
+    // An outside change is shown immediately.
     leader.world.serve(&service("web"), spec("b", 1));
     leader.one();
 }
 
 #[test]
-fn a_wish_that_was_taken_for_nothing_is_noticed() {
+fn a_dropped_request_is_noticed() {
     let (mut leader, due) = Leader::with_wake_up();
     leader.world.now = due;
     let turn = leader.one();
@@ -537,16 +537,16 @@ fn launches_from_offers_are_never_refused_however_turns_overlap() {
         for name in names {
             leader.wanting(name, 4);
         }
-        let mut under_way = Vec::new();
+        let mut in_flight = Vec::new();
         let mut slot = 0;
         for _ in 0..60 {
-            // Nobody waits for those under way.
+            // No seat waits for the running turns.
             leader.world.wait(200);
-            under_way.extend(leader.plan().turns);
-            if under_way.is_empty() {
+            in_flight.extend(leader.plan().turns);
+            if in_flight.is_empty() {
                 break;
             }
-            let turn = under_way.swap_remove(dice.below(under_way.len()));
+            let turn = in_flight.swap_remove(dice.below(in_flight.len()));
             match dice.below(4) {
                 0 => leader.memory.turn_lost(&turn),
                 1 => leader.nothing(&turn),
@@ -559,7 +559,7 @@ fn launches_from_offers_are_never_refused_however_turns_overlap() {
                             ops.push(alone(op));
                         }
                     }
-                    leader.count(&turn, |wish| wish.operations = ops);
+                    leader.count(&turn, |request| request.operations = ops);
                     let known = &leader.world.state.seats[&turn.request.seat];
                     assert_eq!(*known.refusals, [], "seed {seed}");
                 }
@@ -569,7 +569,7 @@ fn launches_from_offers_are_never_refused_however_turns_overlap() {
 }
 
 #[test]
-fn whoever_leaves_twenty_thousand_offers_is_shown_new_room_alone() {
+fn a_seat_that_declines_twenty_thousand_offers_is_shown_only_new_capacity() {
     let mut leader = Leader::new();
     leader.memory = RoundMemory::unpaced();
     for _ in 0..40 {

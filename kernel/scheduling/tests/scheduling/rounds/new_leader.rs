@@ -1,4 +1,4 @@
-//! A new leader goes on where the cursors in the state say.
+//! A new leader resumes from the cursors in the state.
 
 use kelson_model::object::{Health, RolloutState};
 use kelson_scheduler_api::Op;
@@ -7,7 +7,7 @@ use kelson_scheduling::round::{PlannedTurn, RoundMemory, overlooked_seats, plan_
 use crate::leader::{Leader, trapped};
 use crate::support::world::{alone, seat, service_in, spec, through_snapshot};
 
-/// Two seats that have seen their Service and said how it does.
+/// Two seats that have seen their Service and set its status.
 fn two() -> Leader {
     let mut leader = Leader::new();
     for namespace in ["a", "b"] {
@@ -28,7 +28,7 @@ fn serve(leader: &mut Leader, namespace: &str, command: &str) {
 /// Ends a turn with a status, which its scheduler does not see itself.
 fn answer(leader: &mut Leader, turn: &PlannedTurn) {
     let web = service_in(turn.request.seat.namespace.as_str(), "web");
-    let said = Op::SetStatus {
+    let reported = Op::SetStatus {
         workload: leader.world.workload(&web),
         generation: 1,
         health: Health::Progressing,
@@ -36,7 +36,7 @@ fn answer(leader: &mut Leader, turn: &PlannedTurn) {
         reason: String::new(),
         message: format!("as of turn {}", turn.request.turn_no),
     };
-    leader.count(turn, |wish| wish.operations = vec![alone(said)]);
+    leader.count(turn, |request| request.operations = vec![alone(reported)]);
 }
 
 /// Another member leads from here on, which has the state from a snapshot.
@@ -45,7 +45,7 @@ fn fail_over(leader: &mut Leader) {
     leader.memory = RoundMemory::default();
 }
 
-/// Whether the new leader asks nobody, and is right.
+/// Whether the new leader correctly runs no turn.
 fn is_at_rest(leader: &mut Leader) -> bool {
     let round = leader.plan();
     let (world, memory) = (&leader.world, &leader.memory);
@@ -55,7 +55,7 @@ fn is_at_rest(leader: &mut Leader) -> bool {
 }
 
 #[test]
-fn a_seat_is_shown_what_is_new_to_it_and_gets_no_turn_where_nothing_is() {
+fn a_seat_is_shown_its_changes_and_gets_no_turn_without_any() {
     let mut leader = two();
     fail_over(&mut leader);
     assert!(is_at_rest(&mut leader));
@@ -93,11 +93,11 @@ fn what_a_silent_turn_was_shown_is_shown_once_more_until_any_other_turn_counts()
 
 #[test]
 fn what_a_turn_was_shown_that_has_not_ended_well_is_not_lost_with_its_leader() {
-    for is_void in [false, true] {
+    for is_aborted in [false, true] {
         let mut leader = two();
         serve(&mut leader, "a", "second");
         let turn = leader.one();
-        if is_void {
+        if is_aborted {
             let now = leader.world.now;
             leader.memory.turn_aborted(&turn, &trapped(), now);
         }

@@ -12,11 +12,11 @@ fn illegal() -> Op {
 }
 
 #[test]
-fn what_was_refused_is_shown_at_once() {
+fn a_refusal_is_shown_immediately() {
     let mut leader = Leader::new();
     leader.world.serve(&service("web"), spec("a", 1));
     let turn = leader.one();
-    leader.count(&turn, |wish| wish.operations = vec![alone(illegal())]);
+    leader.count(&turn, |request| request.operations = vec![alone(illegal())]);
     let turn = leader.one();
     assert_eq!(turn.request.refusals.len(), 1);
     leader.count(&turn, |_| {});
@@ -28,7 +28,7 @@ fn turns_that_are_refused_again_and_again_come_ever_later() {
     let mut leader = Leader::new();
     leader.world.serve(&service("web"), spec("a", 1));
     let turn = leader.one();
-    leader.count(&turn, |wish| wish.operations = vec![alone(illegal())]);
+    leader.count(&turn, |request| request.operations = vec![alone(illegal())]);
     for pause in [0, 1000, 2000, 4000, 8000, 16_000, 32_000, 60_000, 60_000] {
         if pause > 0 {
             let due = leader.world.now.0 + pause;
@@ -38,7 +38,7 @@ fn turns_that_are_refused_again_and_again_come_ever_later() {
             leader.world.wait(pause);
         }
         let turn = leader.one();
-        leader.count(&turn, |wish| wish.operations = vec![alone(illegal())]);
+        leader.count(&turn, |request| request.operations = vec![alone(illegal())]);
     }
     assert!(leader.is_quiet());
     leader.world.wait(60_000);
@@ -56,7 +56,7 @@ fn the_same_refusal_comes_ever_later_though_other_turns_are_in_between() {
     // How long it takes until a refusal is shown to a turn that asks for nothing.
     let mut refuse = |leader: &mut Leader, task: u64| {
         let op = Op::Forget { task: TaskId(task) };
-        leader.count(&turn, |wish| wish.operations = vec![alone(op)]);
+        leader.count(&turn, |request| request.operations = vec![alone(op)]);
         let (round, now) = (leader.plan(), leader.world.now);
         let (pause, shown) = match round.turns.first() {
             Some(shown) => (0, shown.clone()),
@@ -88,7 +88,7 @@ fn a_change_brings_refusals_along_before_their_time() {
     leader.world.serve(&service("web"), spec("a", 1));
     for _ in 0..2 {
         let turn = leader.one();
-        leader.count(&turn, |wish| wish.operations = vec![alone(illegal())]);
+        leader.count(&turn, |request| request.operations = vec![alone(illegal())]);
     }
     assert!(leader.is_quiet());
     leader.world.serve(&service("web"), spec("a", 2));

@@ -19,11 +19,11 @@ fn leader() -> (Leader, AgentId, [TaskId; 2]) {
     (leader, agent, tasks)
 }
 
-fn words(task: TaskId, first: u64, said: &[&str], taken: u64) -> TaskMessageUpdate {
+fn words(task: TaskId, first: u64, messages: &[&str], taken: u64) -> TaskMessageUpdate {
     TaskMessageUpdate {
         task,
         first,
-        messages: said.iter().map(|body| (*body).to_owned()).collect(),
+        messages: messages.iter().map(|body| (*body).to_owned()).collect(),
         acknowledged: taken,
         recorded: 0,
     }
@@ -60,20 +60,20 @@ fn commit(leader: &mut Leader, turn: &PlannedTurn, is_full: bool) {
 }
 
 #[test]
-fn what_tasks_say_is_heard_in_their_order_by_one_turn_that_counts_whole() {
+fn task_messages_are_delivered_in_order_to_one_turn_that_commits_as_a_whole() {
     let (mut leader, agent, [one, other]) = leader();
-    let said = vec![words(one, 1, &["1", "2"], 0), words(other, 1, &["3"], 0)];
-    record(&mut leader, agent, said);
+    let messages = vec![words(one, 1, &["1", "2"], 0), words(other, 1, &["3"], 0)];
+    record(&mut leader, agent, messages);
     let turn = leader.one();
     let expected = [(one, 1, "1"), (one, 2, "2"), (other, 1, "3")];
     assert_eq!(heard(&turn), expected);
-    // Said again with more, and with one missing in between.
-    let said = vec![
+    // Resent with more messages, and with a gap.
+    let messages = vec![
         words(one, 2, &["2", "4"], 0),
         words(other, 3, &["lost"], 0),
         words(TaskId(999), 1, &["whose?"], 0),
     ];
-    record(&mut leader, agent, said);
+    record(&mut leader, agent, messages);
     assert!(through_snapshot(&leader.world.state) == leader.world.state);
     commit(&mut leader, &turn, false);
     let turn = leader.one();
@@ -87,7 +87,7 @@ fn what_tasks_say_is_heard_in_their_order_by_one_turn_that_counts_whole() {
 }
 
 #[test]
-fn a_burst_is_heard_in_parts_and_the_end_of_its_task_comes_with_the_last() {
+fn a_burst_is_delivered_in_parts_and_the_exit_of_its_task_comes_with_the_last() {
     let (mut leader, agent, [task, _]) = leader();
     let body = format!("\"{}\"", "x".repeat(3838));
     for number in 1..=40 {
@@ -109,7 +109,7 @@ fn a_burst_is_heard_in_parts_and_the_end_of_its_task_comes_with_the_last() {
 }
 
 #[test]
-fn what_a_task_says_goes_on_where_the_cluster_before_had_got() {
+fn task_messages_continue_from_the_sequence_number_of_the_previous_cluster() {
     let (mut leader, agent, [task, _]) = leader();
     record(&mut leader, agent, vec![words(task, 1, &["1"], 0)]);
     let later = TaskMessageUpdate {
@@ -126,10 +126,10 @@ fn what_a_task_says_goes_on_where_the_cluster_before_had_got() {
 }
 
 #[test]
-fn messages_that_void_turn_after_turn_are_given_up() {
+fn messages_that_repeatedly_abort_turns_are_dropped() {
     let (mut leader, agent, [task, _]) = leader();
     record(&mut leader, agent, vec![words(task, 1, &["0"], 0)]);
-    let mut void = 0;
+    let mut aborted_turns = 0;
     for _ in 0..600 {
         if let Some(turn) = leader.plan().turns.first() {
             if turn.request.messages.is_empty() {
@@ -137,19 +137,19 @@ fn messages_that_void_turn_after_turn_are_given_up() {
             } else {
                 let now = leader.world.now;
                 leader.memory.turn_aborted(turn, &trapped(), now);
-                void += 1;
+                aborted_turns += 1;
             }
         }
         leader.world.wait(1000);
     }
-    assert_eq!(void, 8);
+    assert_eq!(aborted_turns, 8);
     assert!(leader.is_quiet());
     record(&mut leader, agent, vec![words(task, 2, &["1"], 0)]);
     assert_eq!(heard(&leader.one()), [(task, 2, "1")]);
 }
 
 #[test]
-fn a_call_that_voids_turns_costs_no_message() {
+fn a_call_that_aborts_turns_loses_no_message() {
     let (mut leader, agent, [task, _]) = leader();
     let call = Command::CallFramework(CallFramework {
         framework: "service".to_owned(),
@@ -181,12 +181,12 @@ fn a_call_that_voids_turns_costs_no_message() {
 }
 
 #[test]
-fn what_finds_no_room_does_not_count_and_counts_when_it_is_said_again() {
+fn a_message_to_a_full_mailbox_is_rejected_and_accepted_when_resent() {
     let (mut leader, agent, [task, other]) = leader();
     let many = ["0"; 70];
     record(&mut leader, agent, vec![words(task, 1, &many, 0)]);
-    let said = |leader: &Leader| leader.world.state.mailbox_of(task).unwrap().last_received;
-    assert_eq!(said(&leader), 64);
+    let reported = |leader: &Leader| leader.world.state.mailbox_of(task).unwrap().last_received;
+    assert_eq!(reported(&leader), 64);
     let rest = words(task, 65, &["0"; 6], 0);
     assert!(!leader.world.state.has_message_changes(agent, &rest));
     let others = words(other, 1, &["0"], 0);
@@ -195,11 +195,11 @@ fn what_finds_no_room_does_not_count_and_counts_when_it_is_said_again() {
     assert_eq!(turn.request.messages.len(), 64);
     commit(&mut leader, &turn, false);
     record(&mut leader, agent, vec![rest]);
-    assert_eq!(said(&leader), 70);
+    assert_eq!(reported(&leader), 70);
 }
 
 #[test]
-fn what_is_said_to_a_task_waits_until_it_has_taken_it_or_ended() {
+fn a_message_to_a_task_waits_until_it_is_taken_or_the_task_ends() {
     let (mut leader, agent, [task, other]) = leader();
     let send = |task, body: &str| {
         let body = body.to_owned();
@@ -216,8 +216,8 @@ fn what_is_said_to_a_task_waits_until_it_has_taken_it_or_ended() {
     let refused: Vec<u64> = refusals.iter().map(|row| row.subject).collect();
     assert_eq!(refused, [999]);
     let state = &leader.world.state;
-    let told = state.messaged_tasks_since(before).unwrap();
-    assert_eq!(told, [(agent, task), (agent, other)]);
+    let reported = state.messaged_tasks_since(before).unwrap();
+    assert_eq!(reported, [(agent, task), (agent, other)]);
     assert!(state.messaged_tasks_since(state.index).unwrap().is_empty());
     record(&mut leader, agent, vec![words(task, 1, &[], 1)]);
     let talk = leader.world.state.mailbox_of(task).unwrap();

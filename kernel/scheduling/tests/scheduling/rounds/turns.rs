@@ -19,7 +19,7 @@ use crate::support::world::{
 use crate::leader::{Leader, offered, trapped, wake_up};
 
 #[test]
-fn where_nothing_is_to_do_nobody_gets_a_turn_and_nobody_wakes() {
+fn an_idle_cluster_has_no_turn_and_no_wake_up() {
     let mut leader = Leader::new();
     leader.world.agent(4, 1024);
     let round = leader.plan();
@@ -52,18 +52,18 @@ fn only_the_seat_of_a_change_gets_a_turn() {
 }
 
 #[test]
-fn what_a_void_or_lost_turn_was_shown_is_shown_again() {
+fn the_input_of_an_aborted_or_lost_turn_is_shown_again() {
     let mut leader = Leader::new();
     leader.world.agent(4, 1024);
     leader.wanting("default", 2);
     let lost = leader.one();
     leader.memory.turn_lost(&lost);
-    let void = leader.one();
-    assert_eq!(void.request.changed, lost.request.changed);
-    assert_eq!(void.request.offers, lost.request.offers);
+    let aborted = leader.one();
+    assert_eq!(aborted.request.changed, lost.request.changed);
+    assert_eq!(aborted.request.offers, lost.request.offers);
     leader
         .memory
-        .turn_aborted(&void, &trapped(), leader.world.now);
+        .turn_aborted(&aborted, &trapped(), leader.world.now);
     assert!(leader.is_quiet());
     leader.world.wait(1000);
     let again = leader.one();
@@ -72,7 +72,7 @@ fn what_a_void_or_lost_turn_was_shown_is_shown_again() {
 }
 
 #[test]
-fn a_declined_agent_is_shown_again_when_room_was_made() {
+fn a_declined_agent_is_shown_again_when_capacity_is_freed() {
     let mut leader = Leader::new();
     let agent = leader.world.agent(4, 1024);
     let other = leader
@@ -133,9 +133,9 @@ fn an_agent_that_was_taken_in_part_is_shown_again_for_the_rest_of_the_demand() {
     let turn = leader.one();
     assert_eq!(offered(&turn), [(agent, 3)]);
     let workload = leader.world.workload(&service("web"));
-    leader.count(&turn, |wish| {
-        wish.operations = vec![alone(launch(workload, 1, 0, agent))];
-        wish.demand = Some(vec![demand(1, workload, 1, 2)]);
+    leader.count(&turn, |request| {
+        request.operations = vec![alone(launch(workload, 1, 0, agent))];
+        request.demand = Some(vec![demand(1, workload, 1, 2)]);
     });
     assert_eq!(offered(&leader.one()), [(agent, 2)]);
 }
@@ -149,8 +149,8 @@ fn an_agent_of_which_all_was_taken_is_shown_again_where_as_much_is_wanted_once_m
     assert_eq!(offered(&turn), [(agent, 1)]);
     // One slot is filled, and another one has fallen due meanwhile: the demand stays as it was.
     let workload = turn.request.offers[0].workload;
-    leader.count(&turn, |wish| {
-        wish.operations = vec![alone(launch(workload, 1, 0, agent))];
+    leader.count(&turn, |request| {
+        request.operations = vec![alone(launch(workload, 1, 0, agent))];
     });
     let again = leader.one();
     assert_eq!(offered(&again), [(agent, 1)]);
@@ -170,7 +170,7 @@ fn only_the_agent_that_has_changed_is_shown_again() {
 }
 
 #[test]
-fn room_that_one_seat_left_goes_to_the_next() {
+fn capacity_that_one_seat_declined_goes_to_the_next() {
     let mut leader = Leader::new();
     leader.world.agent(1, 1024);
     for namespace in ["a", "b", "c"] {
@@ -190,7 +190,7 @@ fn room_that_one_seat_left_goes_to_the_next() {
 }
 
 #[test]
-fn room_that_a_void_turn_left_goes_to_the_next() {
+fn the_capacity_of_an_aborted_turn_goes_to_the_next_seat() {
     let mut leader = Leader::new();
     leader.world.agent(1, 1024);
     leader.wanting("a", 1);
@@ -209,7 +209,7 @@ fn room_that_a_void_turn_left_goes_to_the_next() {
 }
 
 #[test]
-fn void_turns_are_tried_again_after_1_second_doubling_to_60() {
+fn aborted_turns_are_retried_after_1_second_doubling_to_60() {
     let mut leader = Leader::new();
     leader.world.serve(&service("web"), spec("a", 1));
     for pause in [1, 2, 4, 8, 16, 32, 60, 60, 60] {
@@ -231,7 +231,7 @@ fn void_turns_are_tried_again_after_1_second_doubling_to_60() {
 }
 
 #[test]
-fn trips_of_the_guard_pause_ever_longer_as_any_other_fault() {
+fn trips_of_the_guard_back_off_like_any_other_failure() {
     let mut leader = Leader::new();
     leader.world.serve(&service("web"), spec("a", 1));
     for (failures, pause) in [(1, 1000), (2, 2000), (3, 4000)] {
@@ -266,7 +266,7 @@ fn a_paused_seat_leaves_the_others_their_turns() {
 }
 
 #[test]
-fn a_new_component_is_tried_at_once_and_counted_again() {
+fn a_new_component_is_tried_immediately_and_counted_again() {
     let mut leader = Leader::new();
     leader.world.serve(&service("web"), spec("a", 1));
     for _ in 0..3 {
@@ -296,7 +296,7 @@ fn a_new_component_is_tried_at_once_and_counted_again() {
 }
 
 #[test]
-fn a_seat_that_is_reset_is_tried_at_once() {
+fn a_seat_that_is_reset_is_tried_immediately() {
     let mut leader = Leader::new();
     leader.world.serve(&service("web"), spec("a", 1));
     let turn = leader.one();
@@ -342,7 +342,7 @@ fn at_a_wake_up_declined_agents_are_shown_once_more() {
     leader.wanting("default", 1);
     let turn = leader.one();
     let due = ClusterTime(leader.world.now.0 + 5000);
-    leader.count(&turn, |wish| wish.wake_at = Some(due));
+    leader.count(&turn, |request| request.wake_at = Some(due));
     assert!(leader.is_quiet());
     leader.world.now = due;
     let turn = leader.one();
@@ -352,7 +352,7 @@ fn at_a_wake_up_declined_agents_are_shown_once_more() {
 }
 
 #[test]
-fn offers_of_one_round_never_hold_the_same_room_or_port_twice() {
+fn offers_of_one_round_never_hold_the_same_capacity_or_port_twice() {
     let mut leader = Leader::new();
     let agents = [leader.world.agent(3, 1024), leader.world.agent(2, 1024)];
     for namespace in ["a", "b", "c"] {
@@ -498,8 +498,8 @@ fn an_agent_that_cannot_be_reached_is_not_shown_and_those_with_tasks_on_it_hear_
     leader.settle();
     leader.world.set_agent(agent, AgentState::Unreachable);
     let turn = leader.one();
-    let told = turn.request.changed.agents[0].state;
-    assert_eq!(told, Availability::Unreachable);
+    let reported = turn.request.changed.agents[0].state;
+    assert_eq!(reported, Availability::Unreachable);
     assert!(turn.request.offers.is_empty());
 }
 
@@ -616,26 +616,31 @@ fn the_limits_and_pairs_of_a_turn_are_those_of_its_seat() {
 }
 
 #[test]
-fn a_wish_to_be_woken_that_is_due_is_never_the_same_as_the_one_before() {
+fn a_due_wake_up_request_always_differs_from_the_previous_one() {
     let (mut leader, due) = Leader::with_wake_up();
     leader.world.now = due;
-    // The turn begins in the very millisecond of its wake-up and asks to be woken at once.
+    // The turn begins in the very millisecond of its wake-up and asks to be woken immediately.
     let turn = leader.one();
-    let wish = wake_up(Some(due));
+    let request = wake_up(Some(due));
     let state = &leader.world.state;
-    assert!(!is_no_op(state, &seat("default"), &wish, turn.request.now));
-    leader.count(&turn, |commit| commit.wake_at = wish.wake_at);
+    assert!(!is_no_op(
+        state,
+        &seat("default"),
+        &request,
+        turn.request.now
+    ));
+    leader.count(&turn, |commit| commit.wake_at = request.wake_at);
     leader.world.wait(1000);
     assert_eq!(leader.one().request.turn_no, 3, "it is woken once more");
 }
 
 #[test]
-fn a_wish_for_the_wake_up_that_stands_says_nothing() {
+fn a_request_for_the_current_wake_up_has_no_effect() {
     let (leader, due) = Leader::with_wake_up();
-    let says_nothing = |at, now| is_no_op(&leader.world.state, &seat("default"), &wake_up(at), now);
+    let is_silent = |at, now| is_no_op(&leader.world.state, &seat("default"), &wake_up(at), now);
     let now = leader.world.now;
-    assert!(says_nothing(Some(due), now));
-    assert!(!says_nothing(None, now), "the wake-up is taken back");
-    assert!(!says_nothing(Some(ClusterTime(due.0 + 1)), now));
-    assert!(says_nothing(None, due), "it was used up");
+    assert!(is_silent(Some(due), now));
+    assert!(!is_silent(None, now), "the wake-up is taken back");
+    assert!(!is_silent(Some(ClusterTime(due.0 + 1)), now));
+    assert!(is_silent(None, due), "it was used up");
 }

@@ -1,5 +1,5 @@
-//! Wall time: what turns are told of it, and when somebody is woken who waits for it, while clocks
-//! are set forth and back.
+//! Wall time: what turns see of it, and when a seat that waits for it is woken, while clocks are
+//! set forward and back.
 
 use kelson_model::quantity::Millis;
 use kelson_model::time::WallTime;
@@ -14,7 +14,7 @@ const HOUR: u64 = 3_600_000;
 /// Two o'clock of some night.
 const TWO: u64 = 1_700_013_600_000;
 
-/// Says what the clock of whoever leads shows now.
+/// Sets the leader's wall clock.
 fn set(leader: &mut Leader, wall: u64) {
     let epoch = WallTime(wall - leader.world.now.0);
     leader.world.done(Command::SetClock(SetClock { epoch }));
@@ -27,7 +27,7 @@ fn waiting() -> Leader {
     leader.world.serve(&service("web"), spec("a", 1));
     let turn = leader.one();
     assert_eq!(turn.request.wall, WallTime(TWO - HOUR));
-    leader.count(&turn, |wish| wish.wake_at_wall = Some(WallTime(TWO)));
+    leader.count(&turn, |request| request.wake_at_wall = Some(WallTime(TWO)));
     leader
 }
 
@@ -42,7 +42,7 @@ fn rest(leader: &mut Leader) -> Option<Millis> {
 }
 
 #[test]
-fn who_waits_for_a_wall_time_is_woken_once_when_clocks_show_it_however_they_are_set() {
+fn a_seat_waiting_for_a_wall_time_is_woken_once_however_clocks_are_set() {
     let mut leader = waiting();
     assert_eq!(rest(&mut leader), Some(Millis(HOUR)));
     leader.world.wait(HOUR / 2);
@@ -60,7 +60,7 @@ fn who_waits_for_a_wall_time_is_woken_once_when_clocks_show_it_however_they_are_
 }
 
 #[test]
-fn whoever_leads_next_tells_the_same_wall_time_and_wakes_at_the_same_moment() {
+fn the_next_leader_has_the_same_wall_time_and_wakes_at_the_same_moment() {
     let mut leader = waiting();
     let state = through_snapshot(&leader.world.state);
     assert!(state == leader.world.state);
@@ -75,7 +75,7 @@ fn whoever_leads_next_tells_the_same_wall_time_and_wakes_at_the_same_moment() {
 }
 
 #[test]
-fn a_wish_for_a_wall_time_is_written_when_it_is_new_and_when_it_is_over_early() {
+fn a_wall_time_request_is_written_when_it_is_new_and_when_it_ends_early() {
     let mut leader = waiting();
     let is_nothing = |leader: &Leader, wake_at_wall: Option<u64>| {
         let outcome = TurnOutcome {
@@ -94,9 +94,9 @@ fn a_wish_for_a_wall_time_is_written_when_it_is_new_and_when_it_is_over_early() 
 }
 
 #[test]
-fn of_two_wishes_the_earlier_one_counts_and_one_for_the_past_is_soon() {
+fn the_earlier_of_two_wake_ups_counts_and_one_in_the_past_is_soon() {
     let mut leader = waiting();
-    let mut wish = |at: u64, wall: u64| {
+    let mut request_wake_up = |at: u64, wall: u64| {
         let now = leader.world.now;
         let turn = CommitTurn {
             wake_at: Some(now.after(Millis(at))),
@@ -106,22 +106,27 @@ fn of_two_wishes_the_earlier_one_counts_and_one_for_the_past_is_soon() {
         counted(leader.world.apply(Command::CommitTurn(turn)));
         rest(&mut leader)
     };
-    assert_eq!(wish(5000, TWO), Some(Millis(5000)));
-    assert_eq!(wish(2 * HOUR, TWO), Some(Millis(HOUR)));
-    assert_eq!(wish(5000, TWO - 2 * HOUR), Some(Millis(10)));
+    assert_eq!(request_wake_up(5000, TWO), Some(Millis(5000)));
+    assert_eq!(request_wake_up(2 * HOUR, TWO), Some(Millis(HOUR)));
+    assert_eq!(request_wake_up(5000, TWO - 2 * HOUR), Some(Millis(10)));
 }
 
 #[test]
-fn people_are_told_when_wall_time_was_set_again() {
+fn a_reset_of_wall_time_is_reported() {
     let mut leader = waiting();
-    let told = |leader: &Leader| {
+    let reported = |leader: &Leader| {
         let events = leader.world.state.events.iter();
-        let told = events.filter(|event| event.reason == "ClockSet");
-        told.map(|event| event.message.clone()).collect::<Vec<_>>()
+        let reported = events.filter(|event| event.reason == "ClockSet");
+        reported
+            .map(|event| event.message.clone())
+            .collect::<Vec<_>>()
     };
-    assert!(told(&leader).is_empty(), "it was set for the first time");
+    assert!(
+        reported(&leader).is_empty(),
+        "it was set for the first time"
+    );
     set(&mut leader, TWO);
     let message =
         "the schedulers' clock was set to 2023-11-15T02:00:00Z (was 2023-11-15T01:00:00Z)";
-    assert_eq!(told(&leader), [message]);
+    assert_eq!(reported(&leader), [message]);
 }

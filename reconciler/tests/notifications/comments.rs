@@ -36,8 +36,8 @@ async fn a_pipeline_updates_its_own_comment_and_never_one_that_only_looks_like_i
     let patch = "PATCH /repos/acme/shop/issues/comments/3";
     let notes = "/projects/acme%2Fshop/merge_requests/5/notes";
     let put = format!("PUT {notes}/3");
-    // The token of a workflow is not told whose it is.
-    for (dialect, all, update, told, own) in [
+    // The token of a workflow cannot read its own identity.
+    for (dialect, all, update, reported, own) in [
         (ForgeKind::Github, issue, patch, 200, 1),
         (ForgeKind::Github, issue, patch, 403, -2),
         (ForgeKind::Gitea, issue, patch, 200, 1),
@@ -52,7 +52,9 @@ async fn a_pipeline_updates_its_own_comment_and_never_one_that_only_looks_like_i
         let create = format!("POST {all}");
         for (line, posted) in [(&*create, Posted::Created), (update, Posted::Updated)] {
             let serving = async {
-                server.serve("GET /user", told, json!({"id": own})).await;
+                server
+                    .serve("GET /user", reported, json!({"id": own}))
+                    .await;
                 let page = format!("GET {all}?per_page=100&page=1");
                 server.serve(&page, 200, json!(comments)).await;
                 server.serve(line, 200, json!({})).await
@@ -65,7 +67,7 @@ async fn a_pipeline_updates_its_own_comment_and_never_one_that_only_looks_like_i
 }
 
 #[tokio::test]
-async fn a_comment_is_found_behind_a_long_talk_and_what_is_no_plan_is_not_posted() {
+async fn a_comment_is_found_in_a_long_thread_and_only_a_plan_is_posted() {
     let (dialect, server) = (ForgeKind::Github, Server::start().await);
     assert!(matches!(
         post(dialect, &server, "").await,
@@ -88,7 +90,7 @@ async fn a_comment_is_found_behind_a_long_talk_and_what_is_no_plan_is_not_posted
     assert_eq!(done.unwrap_err().to_string(), "it returned 403: …");
 }
 
-/// Stands in for the binary: notes what it is asked, and plans with the exit code `$PLAN`.
+/// A stub for the binary: records its arguments, and plans with the exit code `$PLAN`.
 const KELSON: &str = r#"#!/bin/sh
 echo "$*" >> "$NOTES"
 case $1 in plan) echo the plan; exit "$PLAN" ;; comment) cat "$2" >> "$NOTES" ;; esac

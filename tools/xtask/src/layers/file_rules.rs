@@ -1,4 +1,4 @@
-//! The form of files: how long, what a `lib.rs` holds, where versions stand.
+//! File rules: the maximum length, the content of a `lib.rs`, and where versions are defined.
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -9,17 +9,17 @@ use super::violation::Violation;
 
 /// A file is one concept; one that is longer is several.
 const MAX_LINES: usize = 700;
-/// What stands in a file of its own, not in a `lib.rs` or `mod.rs`.
+/// Items that belong in a file of their own, not in a `lib.rs` or `mod.rs`.
 const NOT_IN_AN_INDEX: &[&str] = &["fn", "struct", "enum", "impl", "trait"];
 /// Below these folders a `lib.rs` may be a whole program: a component of one file is easier to
 /// copy.
 const ONE_FILE_PROGRAMS: &[&str] = &["tests/components/", "examples/"];
-/// Names that say nothing about what is in a module.
+/// Names that do not describe the content of a module.
 const EMPTY_NAMES: &[&str] = &[
     "util", "utils", "helper", "helpers", "common", "misc", "manager", "base", "handler",
 ];
 
-/// What is wrong with the form of a Rust file.
+/// The violations of a Rust file.
 pub(crate) fn of_source(source: &Source) -> Vec<Violation> {
     let mut found = Vec::new();
     let lines = source.text.lines().count();
@@ -70,7 +70,7 @@ pub(crate) fn of_source(source: &Source) -> Vec<Violation> {
     found
 }
 
-/// What is wrong with a package's manifest: a version that does not stand in the root.
+/// The violations of a package's manifest: a version that is not defined in the root.
 pub(crate) fn of_manifest(name: &str, text: &str) -> Vec<Violation> {
     let mut is_table_of_dependencies = false;
     let mut found = Vec::new();

@@ -1,5 +1,5 @@
-//! The processes of a cluster under test: members and agents, a machine for each, started again
-//! whenever they have ended, as an init system does.
+//! The processes of a cluster under test: members and agents, each on its own node, restarted
+//! whenever they exit, as by an init system.
 
 use std::collections::BTreeMap;
 use std::fs::{self, File};
@@ -12,35 +12,35 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result, bail};
 use serde_json::{Value, json};
 
+use super::links::{LinkState, Links};
 use super::storm::Plan;
 use super::system;
-use super::wires::{Wire, Wires};
 use crate::guardian::Guardian;
 use crate::processes::{self, Signal};
 use crate::{compiled, http, programs};
 
-/// How long a question to a member may take.
+/// The timeout of a request to a member.
 const ASKING: Duration = Duration::from_secs(3);
-/// For how long a member may end by itself once its disk was full.
+/// For how long a member may exit after its disk was full.
 pub(super) const FULL: Duration = Duration::from_secs(20);
 /// How long a change may take.
 const CHANGING: Duration = Duration::from_secs(10);
-/// As long as nobody waits.
+/// Effectively forever.
 const LONG: Duration = Duration::from_secs(3_600);
 /// The size of a member's disk.
 const DISK: &str = "size=64m";
-/// What disks are called, before the process that they are of.
+/// The prefix of disk names, before the ID of their process.
 const DISKS: &str = "kelson-chaos-";
 
-/// What runs on a machine.
+/// What runs on a node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Sort {
+pub(super) enum NodeKind {
     Member,
     Agent,
 }
 
-impl Sort {
-    fn verb(self) -> &'static str {
+impl NodeKind {
+    fn subcommand(self) -> &'static str {
         match self {
             Self::Member => "kernel",
             Self::Agent => "agent",
@@ -59,27 +59,27 @@ impl Sort {
 /// One process, and what belongs to it.
 #[derive(Debug)]
 pub(super) struct Unit {
-    pub(super) sort: Sort,
+    pub(super) sort: NodeKind,
     pub(super) name: String,
     folder: PathBuf,
-    /// By what it has joined; the first one has founded the cluster.
+    /// The token with which it joined; the first member bootstrapped the cluster instead.
     token: Option<String>,
     child: Option<Child>,
     /// When it may run again.
     rests_until: Instant,
-    /// Until when it may end by itself: its disk is full, or it was removed.
+    /// Until when it may exit: its disk is full, or it was removed.
     excused_until: Instant,
     /// Whether its data lies on a disk of its own.
     has_disk: bool,
 }
 
-/// All machines.
+/// All nodes.
 #[derive(Debug)]
-pub(super) struct Machines {
-    pub(super) wires: Arc<Wires>,
+pub(super) struct Nodes {
+    pub(super) links: Arc<Links>,
     pub(super) units: BTreeMap<u8, Unit>,
     program: PathBuf,
-    /// What its processes hear in place of the system.
+    /// The library that is preloaded into its processes.
     system: PathBuf,
     /// An administrator's, once there is a cluster.
     client: Option<http::Client>,
@@ -88,8 +88,8 @@ pub(super) struct Machines {
     _guardian: Guardian,
 }
 
-impl Machines {
-    /// Makes the machines in a folder; nothing runs yet.
+impl Nodes {
+    /// Creates the nodes in a folder; nothing runs yet.
     pub(super) fn build(folder: &Path, repo: &Path, plan: Plan) -> Result<Self> {
         let Plan {
             members,
@@ -98,17 +98,17 @@ impl Machines {
             ..
         } = plan;
         sweep();
-        let wires = Arc::new(Wires::lay(members + agents, super::PORT, is_wan)?);
+        let links = Arc::new(Links::set_up(members + agents, super::PORT, is_wan)?);
         let mut units = BTreeMap::new();
-        for machine in 1..=members + agents {
-            let (sort, name) = match machine.checked_sub(members) {
-                None | Some(0) => (Sort::Member, format!("m{machine}")),
-                Some(agent) => (Sort::Agent, format!("a{agent}")),
+        for node in 1..=members + agents {
+            let (sort, name) = match node.checked_sub(members) {
+                None | Some(0) => (NodeKind::Member, format!("m{node}")),
+                Some(agent) => (NodeKind::Agent, format!("a{agent}")),
             };
             let own = folder.join(&name);
             fs::create_dir_all(own.join("data"))?;
             fs::create_dir_all(own.join("faults"))?;
-            let has_disk = sort == Sort::Member && mount(&own.join("data"));
+            let has_disk = sort == NodeKind::Member && mount(&own.join("data"));
             let unit = Unit {
                 sort,
                 name,
@@ -119,13 +119,13 @@ impl Machines {
                 excused_until: Instant::now(),
                 has_disk,
             };
-            units.insert(machine, unit);
-            for member in (1..=members).filter(|member| *member != machine) {
-                wires.join(machine, member)?;
+            units.insert(node, unit);
+            for member in (1..=members).filter(|member| *member != node) {
+                links.join(node, member)?;
             }
         }
         Ok(Self {
-            wires,
+            links,
             units,
             program: programs::kelson()?,
             system: system::build(folder, super::PORT)?,
@@ -138,26 +138,26 @@ impl Machines {
 
     /// Scales a duration chosen for the short Raft timers to the timers in use.
     pub(super) fn scaled(&self, duration: Duration) -> Duration {
-        duration * if self.wires.is_wan() { 3 } else { 1 }
+        duration * if self.links.is_wan() { 3 } else { 1 }
     }
 
-    /// The machines of a sort.
-    pub(super) fn of(&self, sort: Sort) -> Vec<u8> {
+    /// The nodes of a kind.
+    pub(super) fn of(&self, sort: NodeKind) -> Vec<u8> {
         let of_sort = self.units.iter().filter(|(_, unit)| unit.sort == sort);
-        of_sort.map(|(machine, _)| *machine).collect()
+        of_sort.map(|(node, _)| *node).collect()
     }
 
-    pub(super) fn unit(&mut self, machine: u8) -> Result<&mut Unit> {
-        self.units.get_mut(&machine).context("no such machine")
+    pub(super) fn unit(&mut self, node: u8) -> Result<&mut Unit> {
+        self.units.get_mut(&node).context("no such machine")
     }
 
     /// Starts whatever should run and does not.
     ///
     /// # Errors
-    /// When a process has ended by itself without a reason to.
-    pub(super) fn tend(&mut self) -> Result<()> {
-        for machine in self.units.keys().copied().collect::<Vec<_>>() {
-            let unit = self.unit(machine)?;
+    /// A process has exited unexpectedly.
+    pub(super) fn supervise(&mut self) -> Result<()> {
+        for node in self.units.keys().copied().collect::<Vec<_>>() {
+            let unit = self.unit(node)?;
             if let Some(child) = &mut unit.child {
                 let Some(status) = child.try_wait()? else {
                     continue;
@@ -166,72 +166,72 @@ impl Machines {
                 unit.judge(status)?;
             }
             if unit.rests_until <= Instant::now() {
-                self.start(machine)?;
+                self.start(node)?;
             }
         }
         Ok(())
     }
 
-    fn start(&mut self, machine: u8) -> Result<()> {
-        let unit = self.units.get(&machine).context("no such machine")?;
+    fn start(&mut self, node: u8) -> Result<()> {
+        let unit = self.units.get(&node).context("no such machine")?;
         let (sort, is_new) = (unit.sort, fs::read_dir(unit.data())?.next().is_none());
         if self.client.is_none() {
-            if sort == Sort::Agent {
+            if sort == NodeKind::Agent {
                 return Ok(());
             }
-            self.found(machine)?;
+            self.bootstrap(node)?;
         } else if is_new {
             let Some(token) = self.token(sort) else {
-                // Nobody can let it in at the moment.
+                // No member can admit it at the moment.
                 return Ok(());
             };
-            self.unit(machine)?.token = Some(token);
+            self.unit(node)?.token = Some(token);
         }
-        let members = self.of(Sort::Member);
-        let known = members.iter().map(|member| self.wires.address(*member));
+        let members = self.of(NodeKind::Member);
+        let known = members.iter().map(|member| self.links.address(*member));
         let known = known.collect::<Vec<_>>().join(",");
-        let unit = self.units.get(&machine).context("no such machine")?;
-        let mut command = self.command(machine, unit)?;
-        command.arg(sort.verb());
+        let unit = self.units.get(&node).context("no such machine")?;
+        let mut command = self.command(node, unit)?;
+        command.arg(sort.subcommand());
         if let Some(token) = &unit.token {
             command.args(["join", &known, "--token", token]);
         }
         command.arg("--data-dir").arg(unit.data());
         command.args(["--name", &unit.name]);
         match sort {
-            Sort::Member => {
-                command.args(["--listen", &self.wires.address(machine)]);
+            NodeKind::Member => {
+                command.args(["--listen", &self.links.address(node)]);
                 command.arg("--repo").arg(&self.repo);
-                if !self.wires.is_wan() {
+                if !self.links.is_wan() {
                     // The faults are too short to cause elections with the default timers.
                     command.args(["--heartbeat-interval=50ms", "--election-timeout=400ms"]);
                 }
                 compiled::share(&unit.data())?;
             }
-            Sort::Agent => {
-                let first = 20_000 + u32::from(machine) * 200;
+            NodeKind::Agent => {
+                let first = 20_000 + u32::from(node) * 200;
                 command.args(["--port-range", &format!("{first}-{}", first + 199)]);
-                // Little enough that there is not always room.
+                // Small enough that tasks do not always fit.
                 command.args(["--cpus", "0.12", "--memory", "1Gi", "--disk", "1Gi"]);
             }
         }
-        let child = self.wires.on(machine, move || Ok(command.spawn()?));
-        let unit = self.unit(machine)?;
+        let child = self.links.on(node, move || Ok(command.spawn()?));
+        let unit = self.unit(node)?;
         unit.child = Some(child.with_context(|| format!("cannot start {}", unit.name))?);
         Ok(())
     }
 
-    /// Founds the cluster with its first member.
-    fn found(&mut self, machine: u8) -> Result<()> {
-        let unit = self.units.get(&machine).context("no such machine")?;
-        let mut command = self.command(machine, unit)?;
+    /// Bootstraps the cluster with its first member.
+    fn bootstrap(&mut self, node: u8) -> Result<()> {
+        let unit = self.units.get(&node).context("no such machine")?;
+        let mut command = self.command(node, unit)?;
         command.args(["kernel", "init", "--name", &unit.name, "--data-dir"]);
         command.arg(unit.data());
-        command.args(["--listen", &self.wires.address(machine)]);
-        let status = self.wires.on(machine, move || Ok(command.status()?))?;
+        command.args(["--listen", &self.links.address(node)]);
+        let status = self.links.on(node, move || Ok(command.status()?))?;
         if !status.success() {
             bail!(
-                "no cluster was founded: {status}, see {}",
+                "no cluster was bootstrapped: {status}, see {}",
                 unit.log().display()
             );
         }
@@ -242,23 +242,23 @@ impl Machines {
         Ok(())
     }
 
-    /// The program, as it is run on the machine of a unit.
-    fn command(&self, machine: u8, unit: &Unit) -> Result<Command> {
+    /// The Kelson binary, as it is run on the node of a unit.
+    fn command(&self, node: u8, unit: &Unit) -> Result<Command> {
         let mut path = vec![programs::folder()?];
         path.extend(std::env::split_paths(
             &std::env::var_os("PATH").unwrap_or_default(),
         ));
         let log = || File::options().append(true).create(true).open(unit.log());
         let mut command = crate::command(&self.program);
-        let machine = self.wires.is_shared().then_some(machine);
-        system::stand_in(&mut command, &self.system, &unit.clock(), machine);
+        let node = self.links.is_shared().then_some(node);
+        system::preload(&mut command, &self.system, &unit.clock(), node);
         command
             .env("PATH", std::env::join_paths(path)?)
             .env("HOME", &unit.folder)
             // The tests' programs and files are in directories that a sandbox hides.
             .env("KELSON_DEFAULT_SANDBOX", "none")
             .env("KELSON_FAULTS", unit.folder.join("faults"))
-            // By this name everything that comes of it is found and ended.
+            // This name identifies all its descendants, for cleanup.
             .env("KELSON_TESTKIT", &self.folder)
             .stdin(Stdio::null())
             .stdout(log()?)
@@ -267,11 +267,11 @@ impl Machines {
         Ok(command)
     }
 
-    /// What lets a further machine in, from whichever member answers.
-    fn token(&self, sort: Sort) -> Option<String> {
+    /// A join token, from any member that answers.
+    fn token(&self, sort: NodeKind) -> Option<String> {
         // Longer than clocks may differ by.
         let request = json!({"role": sort.role(), "ttl": "48h", "uses": 1});
-        let members = self.of(Sort::Member).into_iter();
+        let members = self.of(NodeKind::Member).into_iter();
         let mut running = members.filter(|member| self.units.get(member).is_some_and(Unit::runs));
         running.find_map(|member| {
             let answer = self.post(member, "/v1/tokens", &request).ok()?;
@@ -285,11 +285,11 @@ impl Machines {
         self.client.as_ref().context("there is no cluster yet")
     }
 
-    /// Asks a member on its own machine, however it is cut off.
+    /// Queries a member from its own node, so that partitions do not matter.
     pub(super) fn ask(&self, member: u8, path: &str) -> Result<Value> {
-        let url = format!("https://{}{path}", self.wires.address(member));
+        let url = format!("https://{}{path}", self.links.address(member));
         let client = self.client()?;
-        let answer = self.wires.on(member, || Ok(client.get(&url, ASKING)?))?;
+        let answer = self.links.on(member, || Ok(client.get(&url, ASKING)?))?;
         if answer.status != 200 {
             bail!("{url}: {} {}", answer.status, answer.body);
         }
@@ -298,10 +298,10 @@ impl Machines {
 
     /// Asks a member for a change, likewise.
     pub(super) fn post(&self, member: u8, path: &str, request: &Value) -> Result<http::Response> {
-        let url = format!("https://{}{path}", self.wires.address(member));
+        let url = format!("https://{}{path}", self.links.address(member));
         let (client, request) = (self.client()?, request.to_string());
         let post = || Ok(client.post(&url, &request, CHANGING)?);
-        self.wires.on(member, post)
+        self.links.on(member, post)
     }
 
     /// The members as one of them knows them.
@@ -311,9 +311,9 @@ impl Machines {
         items.unwrap_or_default()
     }
 
-    /// Who leads, as the members say themselves.
+    /// The leader, as the members report it.
     pub(super) fn leader(&self) -> Option<u8> {
-        self.of(Sort::Member).into_iter().find(|member| {
+        self.of(NodeKind::Member).into_iter().find(|member| {
             let name = self.name(*member);
             self.members_of(*member).iter().any(|row| {
                 let text = |field| row.get(field).and_then(Value::as_str);
@@ -324,7 +324,7 @@ impl Machines {
 
     /// The number of a member, as another one knows it.
     pub(super) fn member_id(&self, asked: u8, member: u8) -> Option<u64> {
-        let address = self.wires.address(member);
+        let address = self.links.address(member);
         let rows = self.members_of(asked);
         let found = rows
             .iter()
@@ -337,9 +337,9 @@ impl Machines {
             .ok()
     }
 
-    pub(super) fn name(&self, machine: u8) -> String {
+    pub(super) fn name(&self, node: u8) -> String {
         self.units
-            .get(&machine)
+            .get(&node)
             .map_or_else(String::new, |unit| unit.name.clone())
     }
 
@@ -348,11 +348,11 @@ impl Machines {
         self.units.values().any(|unit| unit.has_disk)
     }
 
-    /// Spoils all wires of a machine: what it says, and what it hears.
-    pub(super) fn spoil(&self, machine: u8, [out, back]: [Wire; 2]) {
-        for other in self.units.keys().filter(|other| **other != machine) {
-            self.wires.set(machine, *other, out);
-            self.wires.set(*other, machine, back);
+    /// Sets the state of all links of a node, outbound and inbound.
+    pub(super) fn set_links(&self, node: u8, [out, back]: [LinkState; 2]) {
+        for other in self.units.keys().filter(|other| **other != node) {
+            self.links.set(node, *other, out);
+            self.links.set(*other, node, back);
         }
     }
 
@@ -361,7 +361,7 @@ impl Machines {
         &self.folder
     }
 
-    /// Lets nobody rest any longer, but who was removed.
+    /// Ends the restart delay of every process that was not removed.
     pub(super) fn wake_all(&mut self) {
         for unit in self.units.values_mut() {
             unit.rests_until = Instant::now();
@@ -380,7 +380,7 @@ impl Machines {
         }
     }
 
-    /// What has happened at the places that are noted by themselves, over all processes.
+    /// The counts of the fail-points that record themselves, over all processes.
     pub(super) fn noted(&self) -> BTreeMap<String, u32> {
         let mut counts = BTreeMap::new();
         for unit in self.units.values() {
@@ -396,13 +396,13 @@ impl Machines {
     }
 }
 
-impl Drop for Machines {
+impl Drop for Nodes {
     fn drop(&mut self) {
         if let Err(error) = processes::kill_all(&self.folder, Duration::from_secs(20)) {
             eprintln!("{error:#}");
         }
         for unit in self.units.values_mut() {
-            // So that nobody stays a zombie.
+            // So that no process stays a zombie.
             if let Some(child) = &mut unit.child {
                 let _ = child.wait();
             }
@@ -426,7 +426,7 @@ impl Unit {
         self.folder.join("log")
     }
 
-    /// By how many seconds its clock is wrong; absent: by none.
+    /// The file with the skew of its clock in seconds; if it is absent, there is none.
     pub(super) fn clock(&self) -> PathBuf {
         self.folder.join("clock")
     }
@@ -435,7 +435,7 @@ impl Unit {
         self.child.is_some()
     }
 
-    /// Sends it a signal; says whether it was there.
+    /// Sends it a signal, and returns whether it was running.
     pub(super) fn signal(&self, signal: Signal) -> bool {
         let pid = self.child.as_ref().map(Child::id);
         pid.is_some_and(|pid| processes::signal(pid, signal))
@@ -447,12 +447,12 @@ impl Unit {
         let _was_there = self.signal(Signal::KILL);
     }
 
-    /// Lets it end by itself for a while.
+    /// Allows it to exit for a while.
     pub(super) fn excuse(&mut self, time: Duration) {
         self.excused_until = Instant::now() + time;
     }
 
-    /// It is to be removed: it ends by itself, and does not come back.
+    /// It is to be removed: it exits, and is not restarted.
     pub(super) fn leave(&mut self) {
         self.excuse(LONG);
         self.rests_until = Instant::now() + LONG;
@@ -464,7 +464,7 @@ impl Unit {
         self.rests_until = Instant::now();
     }
 
-    /// Has another one begin in its place, which knows nothing of it.
+    /// Replaces it with a new one that has none of its data.
     pub(super) fn renew(&mut self) -> Result<()> {
         if let Some(mut child) = self.child.take() {
             child.kill()?;
@@ -495,7 +495,7 @@ impl Unit {
 
     fn judge(&self, status: ExitStatus) -> Result<()> {
         let has_joined = self.data().join("trust/identity.pem").exists();
-        // It was killed, by us or at a place where it was to end; or nobody let it in yet.
+        // It was killed, by the harness or at a fail-point; or it was not admitted yet.
         if !has_joined || self.excused_until > Instant::now() || status.signal() == Some(9) {
             return Ok(());
         }
@@ -506,7 +506,7 @@ impl Unit {
     }
 }
 
-/// Gives a folder a small disk of its own; says whether that was possible.
+/// Mounts a small disk on a folder, and returns whether that was possible.
 fn mount(folder: &Path) -> bool {
     let name = format!("{DISKS}{}", std::process::id());
     let mut command = Command::new("mount");

@@ -1,12 +1,12 @@
-//! Several machines on one: a network namespace for each, and wires between them that can be held
-//! up, slowed down or cut, one way or both.
+//! Several nodes on one host: a network namespace for each, and links between them that can be
+//! blocked, delayed or cut, in one or both directions.
 //!
-//! *Flow*: on every machine, the address of each other one (`127.0.0.2` is the second) is answered
-//! by a thread of this process, which opens the connection on that machine and carries the bytes
-//! over. Namespaces take root, or rights like it, and the tool `ip`; where they are missing, all
-//! machines share this one's loopback, the wires begin at addresses of their own, and `system.rs`
-//! leads each process to them. *Guarantees*: bytes that are held up arrive later and in order, as
-//! TCP has it; what ends is gone when this process ends.
+//! *Flow*: on every node, a thread of this process listens at the address of each other one
+//! (`127.0.0.2` is the second), opens the connection on that node and relays the bytes. Namespaces
+//! need root or equivalent capabilities, and the tool `ip`. Without them, all nodes share the
+//! host's loopback, the links begin at addresses of their own, and `system.rs` redirects each
+//! process to them. *Guarantees*: blocked bytes arrive later and in order, as with TCP; everything
+//! is removed when this process ends.
 
 use std::collections::BTreeMap;
 use std::fs::File;
@@ -22,30 +22,30 @@ use anyhow::{Context, Result, bail};
 use parking_lot::{Condvar, Mutex, MutexGuard};
 use rustix::thread::{LinkNameSpaceType, move_into_link_name_space};
 
-/// What a wire does to bytes that go one way.
+/// What a link does to the bytes of one direction.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub(super) enum Wire {
+pub(super) enum LinkState {
     /// They pass.
     #[default]
     Good,
-    /// They wait until the wire is better.
+    /// They wait until the link is repaired.
     Held,
-    /// They take so long.
+    /// They are delayed by this long.
     Slow(Duration),
-    /// One piece of so many is lost, and comes when TCP has noticed.
+    /// One chunk in this many is lost, and arrives after TCP's retransmission.
     Lossy(u32),
 }
 
-/// How long TCP takes to send again what was lost, at first.
+/// TCP's initial retransmission timeout.
 const AGAIN: Duration = Duration::from_millis(200);
 
 /// The round trip of a wide-area network.
 const WAN_ROUND_TRIP_MS: Range<u64> = 150..251;
 
-/// The machines and their wires.
+/// The nodes and their links.
 #[derive(Debug)]
-pub(super) struct Wires {
-    /// What names of namespaces begin with, or why there are none.
+pub(super) struct Links {
+    /// The prefix of namespace names, or why there are none.
     prefix: Result<String, String>,
     port: u16,
     shared: Arc<Shared>,
@@ -53,32 +53,32 @@ pub(super) struct Wires {
 
 #[derive(Debug, Default)]
 struct Shared {
-    /// By who sends and who is meant; the others are good.
-    spoiled: Mutex<BTreeMap<(u8, u8), Wire>>,
+    /// By sender and receiver; all others are healthy.
+    spoiled: Mutex<BTreeMap<(u8, u8), LinkState>>,
     changed: Condvar,
     /// Whether every connection also has the latency of [`WAN_ROUND_TRIP_MS`].
     is_wan: bool,
 }
 
 impl Shared {
-    fn spoiled(&self) -> MutexGuard<'_, BTreeMap<(u8, u8), Wire>> {
+    fn spoiled(&self) -> MutexGuard<'_, BTreeMap<(u8, u8), LinkState>> {
         self.spoiled.lock()
     }
 
-    /// Lets a piece pass as the wire has it; `piece` numbers them.
+    /// Delays a chunk according to the state of the link; `piece` numbers the chunks.
     fn pass(&self, from: u8, to: u8, piece: u32) {
         let mut spoiled = self.spoiled();
         loop {
-            let wire = spoiled.get(&(from, to)).copied().unwrap_or_default();
-            let pause = match wire {
-                Wire::Good => return,
-                Wire::Held => {
+            let link = spoiled.get(&(from, to)).copied().unwrap_or_default();
+            let pause = match link {
+                LinkState::Good => return,
+                LinkState::Held => {
                     self.changed.wait(&mut spoiled);
                     continue;
                 }
-                Wire::Slow(pause) => pause,
-                Wire::Lossy(one_of) if piece.is_multiple_of(one_of.max(1)) => AGAIN,
-                Wire::Lossy(_) => return,
+                LinkState::Slow(pause) => pause,
+                LinkState::Lossy(one_of) if piece.is_multiple_of(one_of.max(1)) => AGAIN,
+                LinkState::Lossy(_) => return,
             };
             drop(spoiled);
             std::thread::sleep(pause);
@@ -87,7 +87,7 @@ impl Shared {
     }
 }
 
-/// What names of namespaces of this process begin with, or why it can have none.
+/// The prefix of this process's namespace names, or why it can have none.
 fn prefix() -> Result<String, String> {
     let probe = format!("kltry{}", std::process::id());
     let made = ip(&["netns", "add", &probe]).and_then(|()| ip(&["netns", "del", &probe]));
@@ -95,14 +95,14 @@ fn prefix() -> Result<String, String> {
     Ok(format!("kl{}", std::process::id()))
 }
 
-impl Wires {
-    /// Makes so many machines; what runs on them listens at this port of its own address.
+impl Links {
+    /// Creates this many nodes; each listens at this port of its own address.
     ///
     /// # Errors
     /// When a namespace cannot be made although others can.
-    pub(super) fn lay(machines: u8, port: u16, is_wan: bool) -> Result<Self> {
+    pub(super) fn set_up(nodes: u8, port: u16, is_wan: bool) -> Result<Self> {
         sweep();
-        let wires = Self {
+        let links = Self {
             prefix: prefix(),
             port,
             shared: Arc::new(Shared {
@@ -110,16 +110,16 @@ impl Wires {
                 ..Shared::default()
             }),
         };
-        for machine in 1..=machines {
-            if let Some(namespace) = wires.namespace(machine) {
+        for node in 1..=nodes {
+            if let Some(namespace) = links.namespace(node) {
                 ip(&["netns", "add", &namespace])?;
                 ip(&["-n", &namespace, "link", "set", "lo", "up"])?;
             }
         }
-        Ok(wires)
+        Ok(links)
     }
 
-    /// Whether all machines share one network.
+    /// Whether all nodes share one network.
     pub(super) fn is_shared(&self) -> bool {
         self.prefix.is_err()
     }
@@ -129,7 +129,7 @@ impl Wires {
         self.shared.is_wan
     }
 
-    /// Says what machines are.
+    /// Describes how the nodes are isolated.
     pub(super) fn describe(&self) -> String {
         match &self.prefix {
             Ok(_) => "each machine has a network namespace".to_owned(),
@@ -137,33 +137,33 @@ impl Wires {
         }
     }
 
-    fn namespace(&self, machine: u8) -> Option<String> {
+    fn namespace(&self, node: u8) -> Option<String> {
         let prefix = self.prefix.as_ref().ok()?;
-        Some(format!("{prefix}-{machine}"))
+        Some(format!("{prefix}-{node}"))
     }
 
-    /// Where a machine is reached, `127.0.0.2:7460`, on every machine.
+    /// The address of a node, such as `127.0.0.2:7460`, which is the same on every node.
     #[must_use]
-    pub(super) fn address(&self, machine: u8) -> String {
-        SocketAddrV4::new(Ipv4Addr::new(127, 0, 0, machine), self.port).to_string()
+    pub(super) fn address(&self, node: u8) -> String {
+        SocketAddrV4::new(Ipv4Addr::new(127, 0, 0, node), self.port).to_string()
     }
 
-    /// Where the wire from a machine to another begins.
+    /// Where the link from one node to another begins.
     fn begin(&self, from: u8, to: u8) -> String {
         let network = if self.is_shared() { from } else { 0 };
         SocketAddrV4::new(Ipv4Addr::new(127, network, 0, to), self.port).to_string()
     }
 
-    /// Does something on a machine: what it starts, and what it connects to, is there.
+    /// Runs a function on a node: its processes and connections are in that node's network.
     ///
     /// # Errors
-    /// When there is no way onto the machine; otherwise those of `work`.
+    /// The node's namespace cannot be entered, or `work` fails.
     pub(super) fn on<T: Send>(
         &self,
-        machine: u8,
+        node: u8,
         work: impl FnOnce() -> Result<T> + Send,
     ) -> Result<T> {
-        let namespace = self.namespace(machine);
+        let namespace = self.namespace(node);
         std::thread::scope(|scope| {
             let there = scope.spawn(|| {
                 enter(namespace.as_deref())?;
@@ -173,10 +173,10 @@ impl Wires {
         })
     }
 
-    /// Joins two machines: whoever is on `from` reaches what listens on `to`.
+    /// Links two nodes, so that a client on `from` reaches the listener on `to`.
     ///
     /// # Errors
-    /// When the address is taken on that machine.
+    /// The address is in use on that node.
     pub(super) fn join(&self, from: u8, to: u8) -> Result<()> {
         let (begin, address) = (self.begin(from, to), self.address(to));
         let address = match self.is_wan() {
@@ -193,7 +193,7 @@ impl Wires {
                 let (shared, target) = (Arc::clone(&shared), target.clone());
                 let address = address.clone();
                 spawn(move || {
-                    // Where nobody listens, the caller hears that by the end of its connection.
+                    // Without a listener, the caller sees its connection close.
                     if enter(target.as_deref()).is_ok()
                         && let Ok(outbound) = TcpStream::connect(&address)
                     {
@@ -206,24 +206,24 @@ impl Wires {
         Ok(())
     }
 
-    /// Spoils the way from a machine to another, or makes it good.
-    pub(super) fn set(&self, from: u8, to: u8, wire: Wire) {
-        self.shared.spoiled().insert((from, to), wire);
+    /// Sets the state of the link from one node to another.
+    pub(super) fn set(&self, from: u8, to: u8, link: LinkState) {
+        self.shared.spoiled().insert((from, to), link);
         self.shared.changed.notify_all();
     }
 
-    /// Makes every wire good.
+    /// Repairs every link.
     pub(super) fn heal(&self) {
         self.shared.spoiled().clear();
         self.shared.changed.notify_all();
     }
 }
 
-impl Drop for Wires {
+impl Drop for Links {
     fn drop(&mut self) {
         self.heal();
-        for machine in 1..=u8::MAX {
-            let Some(namespace) = self.namespace(machine) else {
+        for node in 1..=u8::MAX {
+            let Some(namespace) = self.namespace(node) else {
                 return;
             };
             if ip(&["netns", "del", &namespace]).is_err() {
@@ -233,7 +233,7 @@ impl Drop for Wires {
     }
 }
 
-/// Removes the machines of harnesses that were killed.
+/// Removes the nodes of harnesses that were killed.
 fn sweep() {
     for entry in std::fs::read_dir("/run/netns")
         .into_iter()
@@ -259,7 +259,7 @@ fn spawn(work: impl FnOnce() + Send + 'static) {
     }
 }
 
-/// Moves this thread onto a machine.
+/// Moves this thread into the network of a node.
 fn enter(namespace: Option<&str>) -> Result<()> {
     let Some(namespace) = namespace else {
         return Ok(());
@@ -297,14 +297,14 @@ fn pump(shared: &Shared, (from, to): (u8, u8), mut source: TcpStream, mut sink: 
 }
 
 fn ip(arguments: &[&str]) -> Result<()> {
-    let told = Command::new("ip")
+    let output = Command::new("ip")
         .args(arguments)
         .stdin(Stdio::null())
         .output()
         .context("cannot start ip")?;
-    if !told.status.success() {
-        let said = String::from_utf8_lossy(&told.stderr);
-        bail!("ip {}: {}", arguments.join(" "), said.trim());
+    if !output.status.success() {
+        let printed = String::from_utf8_lossy(&output.stderr);
+        bail!("ip {}: {}", arguments.join(" "), printed.trim());
     }
     Ok(())
 }
@@ -315,23 +315,23 @@ mod tests {
     use super::*;
 
     #[test]
-    fn bytes_wait_for_a_wire_that_is_held_one_way_only() {
-        hold_one_way(&Wires::lay(2, 7461, false).unwrap());
-        hold_one_way(&Wires {
+    fn bytes_wait_on_a_link_that_is_blocked_in_one_direction() {
+        hold_one_way(&Links::set_up(2, 7461, false).unwrap());
+        hold_one_way(&Links {
             prefix: Err("a test".to_owned()),
             port: 7462,
             shared: Arc::default(),
         });
     }
 
-    fn hold_one_way(wires: &Wires) {
-        wires.join(1, 2).unwrap();
-        let (begin, address) = (wires.begin(1, 2), wires.address(2));
-        let listener = wires.on(2, || Ok(TcpListener::bind(&address)?)).unwrap();
-        let mut near = wires.on(1, || Ok(TcpStream::connect(&begin)?)).unwrap();
+    fn hold_one_way(links: &Links) {
+        links.join(1, 2).unwrap();
+        let (begin, address) = (links.begin(1, 2), links.address(2));
+        let listener = links.on(2, || Ok(TcpListener::bind(&address)?)).unwrap();
+        let mut near = links.on(1, || Ok(TcpStream::connect(&begin)?)).unwrap();
         let (mut far, _) = listener.accept().unwrap();
         let mut heard = [0; 1];
-        wires.set(1, 2, Wire::Held);
+        links.set(1, 2, LinkState::Held);
         near.write_all(b"a").unwrap();
         far.write_all(b"b").unwrap();
         near.read_exact(&mut heard).unwrap();
@@ -340,7 +340,7 @@ mod tests {
             .unwrap();
         far.read_exact(&mut heard).unwrap_err();
         far.set_read_timeout(None).unwrap();
-        wires.heal();
+        links.heal();
         far.read_exact(&mut heard).unwrap();
         assert_eq!(&heard, b"a");
     }

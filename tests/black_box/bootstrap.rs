@@ -1,4 +1,4 @@
-//! A cluster of several machines, as far as one machine shows it: founded, run, and let into.
+//! A multi-node cluster on one host: bootstrapping, running and joining it.
 
 use std::io::{BufRead as _, BufReader};
 use std::net::SocketAddr;
@@ -43,7 +43,7 @@ impl Member {
         let arguments = ["kernel", "--data-dir", data_dir, "--listen", "127.0.0.1:0"];
         let mut command: Command = cli.command(&[&arguments[..], flags].concat());
         let mut process = command
-            // With its first key it makes a seal, which is not to be in anybody's real home.
+            // With its first key it creates a seal, which must not be in a real home directory.
             .env("XDG_CONFIG_HOME", cli.folder())
             .stdin(Stdio::null())
             .stdout(Stdio::piped())
@@ -53,15 +53,15 @@ impl Member {
         let mut line = String::new();
         let mut stdout = BufReader::new(process.stdout.take().unwrap());
         stdout.read_line(&mut line).unwrap();
-        let said: Value = serde_json::from_str(&line).unwrap();
-        let address = said["address"].as_str().unwrap();
+        let reported: Value = serde_json::from_str(&line).unwrap();
+        let address = reported["address"].as_str().unwrap();
         let address = address.strip_prefix("https://").unwrap().to_owned();
         Member { process, address }
     }
 }
 
-/// Founds a cluster in a folder; gives the data directory of its first member.
-pub(crate) fn found(cli: &Cli, folder: &Path) -> PathBuf {
+/// Bootstraps a cluster in a folder, and returns the data directory of its first member.
+pub(crate) fn init_cluster(cli: &Cli, folder: &Path) -> PathBuf {
     let data_dir = folder.join("one");
     let text = data_dir.to_str().unwrap();
     cli.ok(&[
@@ -79,10 +79,10 @@ pub(crate) fn found(cli: &Cli, folder: &Path) -> PathBuf {
 }
 
 #[test]
-fn a_founded_member_lets_its_administrator_in_over_tls_and_nobody_else() {
+fn a_bootstrapped_member_admits_only_its_administrator_over_tls() {
     let folder = tempfile::tempdir().unwrap();
     let cli = Cli::new(PROGRAM, None, folder.path());
-    let data_dir = found(&cli, folder.path());
+    let data_dir = init_cluster(&cli, folder.path());
     let credentials = data_dir.join("admin.credentials");
     let credentials = credentials.to_str().unwrap();
     let member = Member::run(&cli, &data_dir);
@@ -98,7 +98,7 @@ fn a_founded_member_lets_its_administrator_in_over_tls_and_nobody_else() {
     let outcome = cli.run(&[&at[..], &["status"]].concat()).unwrap();
     assert_ne!(outcome.code, Some(0), "{outcome}");
     let other = tempfile::tempdir().unwrap();
-    let other = found(&cli, other.path()).join("admin.credentials");
+    let other = init_cluster(&cli, other.path()).join("admin.credentials");
     let other = ["status", "--credentials", other.to_str().unwrap()];
     let outcome = cli.run(&[&at[..], &other].concat()).unwrap();
     assert_eq!(outcome.code, Some(2), "{outcome}");
@@ -127,10 +127,10 @@ fn init_records_a_free_port_for_port_0() {
 }
 
 #[test]
-fn a_data_directory_is_founded_once() {
+fn a_data_directory_is_initialized_once() {
     let folder = tempfile::tempdir().unwrap();
     let cli = Cli::new(PROGRAM, None, folder.path());
-    let data_dir = found(&cli, folder.path());
+    let data_dir = init_cluster(&cli, folder.path());
     let text = data_dir.to_str().unwrap();
     let again = [
         "kernel",
@@ -178,7 +178,7 @@ pub(crate) fn start(cli: &Cli, arguments: &[&str]) -> Running {
     Running(command.stderr(Stdio::null()).spawn().unwrap())
 }
 
-/// Waits until the only agent of a cluster is ready; gives its id.
+/// Waits until the only agent of a cluster is ready, and returns its ID.
 pub(crate) fn ready_agent(cli: &Cli, admin: &[&str]) -> String {
     let list = [admin, &["agents", "-o", "json"]].concat();
     let since = Instant::now();
@@ -197,7 +197,7 @@ pub(crate) fn ready_agent(cli: &Cli, admin: &[&str]) -> String {
 fn an_agent_joins_by_a_token_once_and_needs_its_data_directory_only_from_then_on() {
     let folder = tempfile::tempdir().unwrap();
     let cli = Cli::new(PROGRAM, None, folder.path());
-    let data_dir = found(&cli, folder.path());
+    let data_dir = init_cluster(&cli, folder.path());
     let credentials = data_dir.join("admin.credentials");
     let member = Member::run(&cli, &data_dir);
     let admin = [
@@ -216,7 +216,7 @@ fn an_agent_joins_by_a_token_once_and_needs_its_data_directory_only_from_then_on
     let first = start(&cli, &[&join[..], &["--data-dir", home]].concat());
     let id = ready_agent(&cli, &admin);
     drop(first);
-    // Another machine cannot join by the same token.
+    // Another node cannot join with the same token.
     let other = folder.path().join("other");
     let other = ["--data-dir", other.to_str().unwrap()];
     let outcome = cli.run(&[&join[..], &other].concat()).unwrap();
@@ -228,8 +228,8 @@ fn an_agent_joins_by_a_token_once_and_needs_its_data_directory_only_from_then_on
         "{outcome}"
     );
     assert!(!outcome.stderr.contains(token), "{outcome}");
-    // The same one comes again as it was, with or without the token.
-    // What clients on its machine are told is nothing to it.
+    // The same node returns unchanged, with or without the token. It ignores the settings of
+    // clients on its host.
     let misled = Cli::new(PROGRAM, Some("127.0.0.1:1".to_owned()), folder.path());
     let again = start(&misled, &["agent", "--data-dir", home]);
     assert_eq!(ready_agent(&cli, &admin), id);
@@ -248,7 +248,7 @@ fn a_joined_agent_isolates_processes_unless_they_opt_out() {
     }
     let (folder, repo) = (tempfile::tempdir().unwrap(), TestRepo::init().unwrap());
     let cli = Cli::new(PROGRAM, None, folder.path());
-    let data_dir = found(&cli, folder.path());
+    let data_dir = init_cluster(&cli, folder.path());
     let credentials = data_dir.join("admin.credentials");
     for (name, test, more) in [
         ("confined", "'!', -e", ""),
@@ -287,7 +287,7 @@ fn a_joined_agent_isolates_processes_unless_they_opt_out() {
     }
 }
 
-/// Alice shows what a command of hers prints, and has what was granted to her name there.
+/// Alice presents the output of her token command, and has the grants of her name there.
 fn a_person_of_a_provider_logs_in_by_a_command(cli: &Cli, admin: &[&str], address: &str) {
     let access = |words: &[&str]| {
         let outcome = cli.run(&[admin, &["access"], words].concat()).unwrap();
@@ -298,8 +298,8 @@ fn a_person_of_a_provider_logs_in_by_a_command(cli: &Cli, admin: &[&str], addres
     let set = ["provider", "set", "i", "--audience", "kelson"];
     access(&[&set[..], &["--name-claim", "sub", "--keys", "keys.json"]].concat());
     access(&["grant", "oidc:alice", "reader", "-n", "shop"]);
-    let told = access(&["provider"]);
-    let mut words = told.split(' ').skip_while(|word| *word != "--authority");
+    let output = access(&["provider"]);
+    let mut words = output.split(' ').skip_while(|word| *word != "--authority");
     let authority = words.nth(1).unwrap();
 
     let token = cli.folder().join("token");
@@ -323,10 +323,10 @@ fn a_person_of_a_provider_logs_in_by_a_command(cli: &Cli, admin: &[&str], addres
 }
 
 #[test]
-fn a_person_logs_in_by_a_token_and_may_what_it_says() {
+fn a_user_logs_in_with_a_token_and_has_its_role() {
     let folder = tempfile::tempdir().unwrap();
     let cli = Cli::new(PROGRAM, None, folder.path());
-    let data_dir = found(&cli, folder.path());
+    let data_dir = init_cluster(&cli, folder.path());
     let credentials = data_dir.join("admin.credentials");
     let member = Member::run(&cli, &data_dir);
     let admin = [
@@ -348,8 +348,8 @@ fn a_person_logs_in_by_a_token_and_may_what_it_says() {
     for more in [&["status", "-A"][..], &["token", "list"]] {
         let outcome = cli.run(&[&alice[..], more].concat()).unwrap();
         assert_eq!(outcome.code, Some(5), "{outcome}");
-        let told = format!("{}: ", Code::Denied.id());
-        assert!(outcome.stderr.contains(&told), "{outcome}");
+        let message = format!("{}: ", Code::Denied.id());
+        assert!(outcome.stderr.contains(&message), "{outcome}");
     }
     let list = cli.ok(&[&admin[..], &["token", "list", "-o", "json"]].concat());
     let list: Value = serde_json::from_str(&list.unwrap()).unwrap();
@@ -368,10 +368,10 @@ fn a_person_logs_in_by_a_token_and_may_what_it_says() {
 }
 
 #[test]
-fn a_leader_whose_repository_is_missing_says_so_and_follows_it_once_it_is_there() {
+fn a_leader_reports_a_missing_repository_and_syncs_once_it_exists() {
     let folder = tempfile::tempdir().unwrap();
     let cli = Cli::new(PROGRAM, None, folder.path());
-    let data_dir = found(&cli, folder.path());
+    let data_dir = init_cluster(&cli, folder.path());
     let path = folder.path().join("repo");
     let member = Member::run_with(&cli, &data_dir, &["--repo", path.to_str().unwrap()]);
     let cli = Cli::new(PROGRAM, Some(member.address.clone()), folder.path())
@@ -402,7 +402,7 @@ fn a_leader_whose_repository_is_missing_says_so_and_follows_it_once_it_is_there(
 fn a_member_remembers_its_flags_until_they_are_unset() {
     let folder = tempfile::tempdir().unwrap();
     let cli = Cli::new(PROGRAM, None, folder.path());
-    let data_dir = found(&cli, folder.path());
+    let data_dir = init_cluster(&cli, folder.path());
     let saved = || -> Value {
         serde_json::from_slice(&std::fs::read(data_dir.join("settings.json")).unwrap()).unwrap()
     };

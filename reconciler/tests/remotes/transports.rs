@@ -14,7 +14,7 @@ use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, copy_bidirectional};
 use tokio::net::{TcpListener, TcpSocket, TcpStream};
 
 use crate::forge::{Forge, TOKEN, ssh_key, sshd};
-use crate::origin::{Origin, SOURCE, of_url, told};
+use crate::origin::{Origin, SOURCE, member_result, of_url};
 
 fn with_credentials(url: String) -> Git {
     Git {
@@ -75,9 +75,10 @@ async fn a_secret_is_a_token_for_http_and_a_key_for_ssh() {
     );
     let key = std::fs::read(origin.path("deploy")).unwrap();
     let other = format!("[127.0.0.1]:{port} {}", ssh_key(&origin, "stranger"));
-    let said = by_secret(&origin, &url, key.clone(), Some(other)).await;
+    let reported = by_secret(&origin, &url, key.clone(), Some(other)).await;
     assert!(
-        said.unwrap_err()
+        reported
+            .unwrap_err()
             .to_string()
             .ends_with("Host key verification failed")
     );
@@ -107,7 +108,7 @@ async fn failure(origin: &Origin, git: &Git) -> String {
 }
 
 #[tokio::test]
-async fn https_needs_the_ca_and_the_token_and_brings_only_what_has_moved() {
+async fn https_needs_the_ca_and_the_token_and_fetches_only_changes() {
     let origin = Origin::new();
     let first = origin.commit("1");
     let forge = Forge::start(&origin, "https").await;
@@ -153,7 +154,7 @@ async fn credentials_that_are_missing_or_revoked_are_a_hold_of_their_own() {
 }
 
 #[tokio::test]
-async fn a_manifest_cannot_send_credentials_where_their_folder_does_not_say() {
+async fn a_manifest_cannot_send_credentials_to_an_address_that_their_folder_does_not_list() {
     let origin = Origin::new();
     origin.commit("1");
     let forge = Forge::start(&origin, "http").await;
@@ -194,7 +195,7 @@ async fn a_manifest_cannot_send_credentials_where_their_folder_does_not_say() {
 }
 
 #[tokio::test]
-async fn without_a_name_the_members_own_helper_is_asked_and_with_one_it_is_not_even_told() {
+async fn the_credential_helper_of_the_member_is_used_only_without_named_credentials() {
     let origin = Origin::new();
     origin.commit("1");
     let forge = Forge::start(&origin, "http").await;
@@ -203,7 +204,7 @@ async fn without_a_name_the_members_own_helper_is_asked_and_with_one_it_is_not_e
         Verify::default(),
     );
     let denied = RemoteError::Denied.to_string();
-    assert_eq!(told(&mut origin.member(&git, &off)).await, denied);
+    assert_eq!(member_result(&mut origin.member(&git, &off)).await, denied);
 
     let store = origin.path("store");
     let config = format!("[credential]\nhelper = store --file {}\n", store.display());
@@ -211,7 +212,10 @@ async fn without_a_name_the_members_own_helper_is_asked_and_with_one_it_is_not_e
     origin.hold("forge/url", &forge.origin);
     origin.hold("forge/password", TOKEN);
     let named = with_credentials(git.url.clone());
-    assert_eq!(told(&mut origin.member(&named, &off)).await, "Ok(Off)");
+    assert_eq!(
+        member_result(&mut origin.member(&named, &off)).await,
+        "Ok(Off)"
+    );
     assert!(!store.exists());
 
     let line = forge.origin.replace("://", &format!("://git:{TOKEN}@"));
@@ -220,7 +224,7 @@ async fn without_a_name_the_members_own_helper_is_asked_and_with_one_it_is_not_e
     // As in a member that a hook of git has started.
     let mut member = origin.member(&git, &off);
     member.env("GIT_OBJECT_DIRECTORY", "/nowhere");
-    assert_eq!(told(&mut member).await, "Ok(Off)");
+    assert_eq!(member_result(&mut member).await, "Ok(Off)");
 }
 
 #[tokio::test]
@@ -245,14 +249,18 @@ async fn a_tenant_gets_nothing_of_the_members_own_and_only_credentials_that_name
     std::fs::write(origin.path(".netrc"), netrc).unwrap();
     let git = of_url(format!("{}/closed/shop", forge.origin));
     let denied = RemoteError::Denied.to_string();
-    assert_eq!(told(&mut tenant(&git)).await, denied);
+    assert_eq!(member_result(&mut tenant(&git)).await, denied);
 
     let named = with_credentials(git.url.clone());
     origin.hold("forge/url", &forge.origin);
     origin.hold("forge/token", TOKEN);
-    assert!(told(&mut tenant(&named)).await.contains("`sources`"));
+    assert!(
+        member_result(&mut tenant(&named))
+            .await
+            .contains("`sources`")
+    );
     origin.hold("forge/sources", "Source/shop");
-    assert_eq!(told(&mut tenant(&named)).await, "Ok(Off)");
+    assert_eq!(member_result(&mut tenant(&named)).await, "Ok(Off)");
 }
 
 #[tokio::test]
@@ -284,7 +292,7 @@ async fn the_proxy_and_the_ca_of_the_members_environment_serve_it_and_its_tenant
     member.env("GIT_SSL_CAINFO", origin.path("ca.pem"));
     for content in ["as the member", "as a tenant"] {
         origin.commit(content);
-        assert_eq!(told(&mut member).await, "Ok(Off)", "{content}");
+        assert_eq!(member_result(&mut member).await, "Ok(Off)", "{content}");
         assert!(forge.requests().contains("want "), "{content}");
         member.env("KELSON_TEST_TENANT", "1");
     }
@@ -297,8 +305,8 @@ async fn plain_files_are_refused_because_git_does_not_check_them() {
     origin.git("gc");
     let forge = Forge::start(&origin, "http").await;
     let git = of_url(format!("{}/plain/shop", forge.origin));
-    let said = failure(&origin, &git).await;
-    assert!(said.contains("dumb protocol"), "{said}");
+    let message = failure(&origin, &git).await;
+    assert!(message.contains("dumb protocol"), "{message}");
 }
 
 #[tokio::test]
@@ -311,18 +319,21 @@ async fn ssh_needs_a_known_host_and_the_right_key() {
     let server = format!("ssh://git@127.0.0.1:{port}");
     let git = with_credentials(format!("{server}{}", origin.path("shop").display()));
     let held = origin.home().credentials.join("forge");
-    let stranger = ssh_key(&origin, "stranger");
+    let other_key = ssh_key(&origin, "stranger");
     origin.hold("forge/url", &server);
     std::fs::copy(origin.path("stranger"), held.join("identity")).unwrap();
     assert!(failure(&origin, &git).await.contains("`known_hosts`"));
-    for known in [String::new(), format!("[127.0.0.1]:{port} {stranger}")] {
+    for known in [String::new(), format!("[127.0.0.1]:{port} {other_key}")] {
         origin.hold("forge/known_hosts", &known);
-        let said = failure(&origin, &git).await;
-        assert!(said.ends_with("Host key verification failed"), "{said}");
+        let message = failure(&origin, &git).await;
+        assert!(
+            message.ends_with("Host key verification failed"),
+            "{message}"
+        );
     }
     origin.hold("forge/known_hosts", &known_host);
-    let said = failure(&origin, &git).await;
-    assert!(said.contains("Permission denied"), "{said}");
+    let message = failure(&origin, &git).await;
+    assert!(message.contains("Permission denied"), "{message}");
     std::fs::copy(origin.path("deploy"), held.join("identity")).unwrap();
     let remote = origin.open(&git).await;
     // This server does not give it by its id.
@@ -343,16 +354,19 @@ async fn ssh_needs_a_known_host_and_the_right_key() {
     let git = of_url(format!("git@forge:{}", origin.path("shop").display()));
     let mut member = origin.member(&git, &Verify::default());
     member.env_remove("GIT_SSH_COMMAND");
-    let said = told(&mut member).await;
-    assert!(said.ends_with("Host key verification failed"), "{said}");
+    let message = member_result(&mut member).await;
+    assert!(
+        message.ends_with("Host key verification failed"),
+        "{message}"
+    );
     std::fs::write(hosts, known_host).unwrap();
-    assert_eq!(told(&mut member).await, "Ok(Off)");
+    assert_eq!(member_result(&mut member).await, "Ok(Off)");
 }
 
 #[tokio::test]
 async fn an_unreachable_repository_is_the_same_news_each_time() {
     let origin = Origin::new();
-    // Bound and not listening: nobody else gets the port.
+    // Bound and not listening, so that no other process gets the port.
     let socket = TcpSocket::new_v4().unwrap();
     socket.bind("127.0.0.1:0".parse().unwrap()).unwrap();
     let address = socket.local_addr().unwrap();
@@ -361,10 +375,10 @@ async fn an_unreachable_repository_is_the_same_news_each_time() {
         let remote = origin.open(&git).await;
         let error = remote.fetch().await.unwrap_err();
         assert_eq!(error.reason(), HoldReason::Unreachable);
-        let said = error.to_string();
+        let message = error.to_string();
         assert!(
-            said.contains("127.0.0.1") && !said.contains(" ms"),
-            "{said}"
+            message.contains("127.0.0.1") && !message.contains(" ms"),
+            "{message}"
         );
         assert_eq!(remote.fetch().await, Err(error));
     }
@@ -378,7 +392,7 @@ async fn hung_up(mut stream: TcpStream) {
 }
 
 #[tokio::test]
-async fn a_silent_repository_is_given_up_and_no_git_outlasts_its_future_or_its_member() {
+async fn a_silent_repository_times_out_and_no_git_outlasts_its_future_or_its_member() {
     let origin = Origin::new();
     let first = origin.commit("1");
     let silent = TcpListener::bind("127.0.0.1:0").await.unwrap();

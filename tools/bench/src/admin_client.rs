@@ -16,26 +16,26 @@ use crate::reader::Reader;
 
 /// How long an answer may take until this gives up.
 const PATIENCE: Duration = Duration::from_secs(60);
-/// After this long without an entry nothing is under way: a Service that runs is looked at again
-/// 5 s later.
+/// After this long without an entry, nothing is in progress: a running Service is checked again 5 s
+/// later.
 const REST: Duration = Duration::from_secs(6);
 /// How long it is waited for that.
 const UNREST: Duration = Duration::from_secs(600);
 
 /// Asks members, with a connection for each request.
 #[derive(Debug)]
-pub struct Way {
+pub struct AdminClient {
     runtime: Runtime,
     tls: ClientTls,
 }
 
-impl Way {
+impl AdminClient {
     /// Takes up what lets the administrator in.
     ///
     /// # Errors
     /// When that cannot be used.
-    pub fn new(members: &Members) -> Result<Way> {
-        Ok(Way {
+    pub fn new(members: &Members) -> Result<AdminClient> {
+        Ok(AdminClient {
             runtime: Builder::new_current_thread().enable_all().build()?,
             tls: administrator(members, Protocol::Http1)?,
         })
@@ -54,7 +54,7 @@ impl Way {
     /// A figure that a member has measured: the value of this line of its `/metrics`.
     ///
     /// # Errors
-    /// When it does not say.
+    /// It does not report that.
     pub fn measured(&self, address: &str, name: &str) -> Result<f64> {
         let page = self.exchange(address, "GET", "/metrics", "")?;
         value_of(&page, name).with_context(|| format!("{address} does not measure {name}"))
@@ -95,7 +95,7 @@ impl Way {
     /// Connects to a member and does nothing there; gives how long it took.
     ///
     /// # Errors
-    /// When nobody is there.
+    /// No member answers.
     pub fn dial(&self, address: &str) -> Result<Duration> {
         let dialer = Dialer::secure(address.parse()?, self.tls.clone());
         let begun = Instant::now();
@@ -106,7 +106,7 @@ impl Way {
     /// The newest entry that a member has applied.
     ///
     /// # Errors
-    /// When it does not say.
+    /// It does not report that.
     pub fn applied(&self, address: &str) -> Result<u64> {
         // Of a namespace without objects: of all, the answer may be long.
         let path = "/v1/status?stale=true&namespace=nowhere";
@@ -115,7 +115,7 @@ impl Way {
         index.with_context(|| format!("{address} says no index: {status}"))
     }
 
-    /// Waits until nothing is under way any more at a member, or says that there is no end of it.
+    /// Waits until nothing is in progress at a member, or logs that it never became idle.
     ///
     /// # Errors
     /// When it does not answer.

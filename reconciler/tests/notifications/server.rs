@@ -1,4 +1,4 @@
-//! A server that shows a test each request, and answers what the test says.
+//! A server that passes each request to a test, and sends the test's response.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

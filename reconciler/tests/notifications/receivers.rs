@@ -23,7 +23,7 @@ async fn hook(member: &Member, name: &str) -> Server {
 }
 
 #[tokio::test]
-async fn a_webhook_gets_signed_json_with_a_text_in_which_a_commit_calls_nobody() {
+async fn a_webhook_gets_signed_json_in_which_a_commit_mentions_no_user() {
     // The second case of RFC 4231.
     let known = Secret::new("Jefe").mac_of(&[b"what do ya want for nothing?"]);
     assert!(
@@ -39,10 +39,10 @@ async fn a_webhook_gets_signed_json_with_a_text_in_which_a_commit_calls_nobody()
         template: Some("<!here> ${source}: ${message}".to_owned()),
         ..to("chat")
     }];
-    member.tell(&recipients, &happening(1, Outcome::Applied));
+    member.send_notification(&recipients, &happening(1, Outcome::Applied));
     let mut degraded = happening(2, Outcome::Degraded);
     degraded.message = "<!channel>".to_owned();
-    member.tell(&recipients, &degraded);
+    member.send_notification(&recipients, &degraded);
 
     let request = server.next().await;
     assert_eq!(request.line, "POST /SECRET");
@@ -97,14 +97,14 @@ async fn a_rejected_alert_blocks_no_later_event_and_ends_with_its_resolution() {
         ..brisk()
     });
     let server = hook(&member, "pager").await;
-    member.tell(&[to("pager")], &transition(1, Outcome::Firing));
+    member.send_notification(&[to("pager")], &transition(1, Outcome::Firing));
     member.applied("pager", 2);
     assert_eq!((server.hear(400).await, server.hear(200).await), (1, 2));
     let only_firing = Recipient {
         on: vec![Outcome::Firing],
         ..to("pager")
     };
-    member.tell(&[only_firing], &transition(3, Outcome::Resolved));
+    member.send_notification(&[only_firing], &transition(3, Outcome::Resolved));
     assert!(member.dropped().await.contains("the alert has changed"));
 }
 
@@ -117,8 +117,8 @@ async fn an_alert_reaches_subscribers_of_degraded_and_outlasts_the_limit_on_atte
         ..to("pager")
     }];
     let firing = transition(2, Outcome::Firing);
-    member.tell(&recipients, &happening(1, Outcome::Resolved));
-    member.tell(&recipients, &firing);
+    member.send_notification(&recipients, &happening(1, Outcome::Resolved));
+    member.send_notification(&recipients, &firing);
     for status in [503, 503, 503, 503, 503, 200] {
         assert_eq!(server.hear(status).await, 2);
     }
@@ -248,7 +248,7 @@ async fn a_command_ends_with_the_notifier_and_so_does_all_that_it_has_started() 
 }
 
 #[tokio::test]
-async fn whoever_takes_too_long_is_given_up() {
+async fn a_slow_receiver_times_out() {
     let mut member = Member::start(DeliveryLimits {
         timeout: Duration::from_millis(20),
         max_attempts: 8,
@@ -263,7 +263,7 @@ async fn whoever_takes_too_long_is_given_up() {
 }
 
 #[tokio::test]
-async fn a_telling_has_settled_once_each_receiver_has_answered() {
+async fn a_notification_has_settled_once_each_receiver_has_answered() {
     let member = Member::start(brisk());
     let (slow, quick) = (hook(&member, "slow").await, hook(&member, "quick").await);
     let (notifier, row) = (
@@ -271,8 +271,8 @@ async fn a_telling_has_settled_once_each_receiver_has_answered() {
         happening(1, Outcome::Applied),
     );
     assert!(notifier.notify(&[], &row).is_none());
-    let telling = notifier.notify(&[to("slow"), to("quick")], &row).unwrap();
-    let mut settled = Box::pin(telling.settled(drop));
+    let notification = notifier.notify(&[to("slow"), to("quick")], &row).unwrap();
+    let mut settled = Box::pin(notification.settled(drop));
     assert_eq!(quick.hear(200).await, 1);
     let hanging = slow.next().await;
     assert!(settled.as_mut().now_or_never().is_none());
@@ -291,19 +291,22 @@ async fn a_source_without_a_manifest_is_heard_by_those_who_name_it_in_full() {
 }
 
 #[tokio::test]
-async fn a_telling_says_what_is_dropped_and_why() {
+async fn a_notification_reports_what_is_dropped_and_why() {
     let member = Member::start(brisk());
     member.holds("chat", &[("sources", "shop")]);
     let notifier = member.notifier.as_ref().unwrap();
-    let telling = notifier.notify(&[to("chat")], &happening(1, Outcome::Applied));
-    let said = std::cell::RefCell::new(String::new());
-    let settled = telling
+    let notification = notifier.notify(&[to("chat")], &happening(1, Outcome::Applied));
+    let reported = std::cell::RefCell::new(String::new());
+    let settled = notification
         .unwrap()
-        .settled(|it| said.borrow_mut().push_str(&it));
+        .settled(|it| reported.borrow_mut().push_str(&it));
     timeout(DEADLINE, settled).await.unwrap();
-    let said = said.into_inner();
-    assert!(said.contains("Source/shop to chat is dropped"), "{said}");
-    assert!(said.contains("does not name this source"), "{said}");
+    let reported = reported.into_inner();
+    assert!(
+        reported.contains("Source/shop to chat is dropped"),
+        "{reported}"
+    );
+    assert!(reported.contains("does not name this source"), "{reported}");
 }
 
 #[tokio::test]
@@ -313,7 +316,7 @@ async fn each_service_gets_the_body_that_it_needs() {
         let name = path.replace('/', "a");
         member.holds(&name, &[("endpoint", &format!("{}{path}", server.url))]);
         member.holds(&name, more);
-        member.tell(&[to(&name)], event);
+        member.send_notification(&[to(&name)], event);
         let request = server.next().await;
         (
             request.line.clone(),

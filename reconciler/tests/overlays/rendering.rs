@@ -11,14 +11,14 @@ use serde_json::{Value, json};
 use crate::support::*;
 
 /// One Service under one overlay, whose own lines begin at 6.
-fn laid(spec: &str, over: &str) -> DesiredState {
+fn rendered(spec: &str, over: &str) -> DesiredState {
     let base = document("Service", "web", spec);
     let over = overlay("prod", &format!("bases: [base]\n{over}"));
     Repo::with(&[("base/web.yaml", &base), ("prod.yaml", &over)]).load(Some("prod"))
 }
 
 fn patched(spec: &str, patch: &str) -> DesiredState {
-    laid(
+    rendered(
         spec,
         &format!("patches:\n- target: {{name: web}}\n  {patch}"),
     )
@@ -26,7 +26,7 @@ fn patched(spec: &str, patch: &str) -> DesiredState {
 
 #[test]
 fn variables_keep_their_type_and_leave_those_of_tasks_alone() {
-    let desired = laid(
+    let desired = rendered(
         "instances: $(vars.n)\nrun:\n  command: /opt/web-$(vars.v)\n  \
          args: [\"$(vars.n)\", \"${HOST} $$(vars.n) $(date)\", $(vars.yaml)]",
         "vars: {n: 3, v: 1.10, yaml: 'a: [b'}\nnamespace: prod\nlabels: {v: v$(vars.v)}",
@@ -40,7 +40,7 @@ fn variables_keep_their_type_and_leave_those_of_tasks_alone() {
 }
 
 #[test]
-fn a_variable_that_is_unknown_unused_or_in_a_key_is_a_fault() {
+fn a_variable_that_is_unknown_unused_or_in_a_key_is_an_error() {
     let (base, over) = ("base/web.yaml:5", "prod.yaml:3");
     for (spec, at) in [
         ("run: {command: $(vars.versoin)}", vec![base, over]),
@@ -50,15 +50,15 @@ fn a_variable_that_is_unknown_unused_or_in_a_key_is_a_fault() {
         ),
         ("run: {command: a}", vec!["prod.yaml:6"]),
     ] {
-        let desired = laid(spec, "vars: {version: a}");
+        let desired = rendered(spec, "vars: {version: a}");
         assert_eq!(places(only_fault(&desired, Code::BadOverlay)), at);
         assert!(names(&desired).is_empty());
     }
 }
 
 #[test]
-fn who_writes_a_variable_as_flux_does_is_told_how() {
-    let desired = laid("run: {command: a, args: ['${n}']}", "vars: {n: 3}");
+fn a_variable_in_the_syntax_of_flux_gets_a_hint() {
+    let desired = rendered("run: {command: a, args: ['${n}']}", "vars: {n: 3}");
     let hint = &only_fault(&desired, Code::BadOverlay).hint;
     assert!(hint.contains("$(vars.NAME)"), "{hint}");
 }
@@ -98,7 +98,7 @@ fn a_json_patch_does_all_six_operations() {
 }
 
 #[test]
-fn a_patch_that_does_not_fit_is_told_in_both_files_and_nothing_comes_of_it() {
+fn a_failing_patch_is_reported_in_both_files_and_renders_nothing() {
     for (patch, code) in [
         (
             "json: [{op: replace, path: /spec/instances, value: 4}]",
@@ -125,7 +125,7 @@ fn a_patch_that_does_not_fit_is_told_in_both_files_and_nothing_comes_of_it() {
 }
 
 #[test]
-fn a_patch_that_matches_nothing_is_a_fault() {
+fn a_patch_that_matches_nothing_is_an_error() {
     for target in [
         "name: wep",
         "kind: Job",
@@ -133,7 +133,7 @@ fn a_patch_that_matches_nothing_is_a_fault() {
         "labels: {a: b}",
     ] {
         let patches = format!("patches: [{{target: {{{target}}}, merge: {{}}}}]");
-        let desired = laid("run: {command: web}", &patches);
+        let desired = rendered("run: {command: web}", &patches);
         assert_eq!(
             places(only_fault(&desired, Code::BadOverlay)),
             ["prod.yaml:6"]
@@ -234,10 +234,10 @@ fn a_base_that_has_not_changed_is_not_checked_again() {
 }
 
 #[test]
-fn an_image_gets_another_version_and_one_that_nothing_has_is_a_fault() {
+fn an_image_gets_another_version_and_an_unused_one_is_an_error() {
     let with = |image: &str, images: &str| {
         let spec = format!("run: {{command: a, env: {{image: '{image}', DB: '{image}'}}}}");
-        laid(&spec, &format!("vars: {{v: 1.10}}\nimages: [{images}]"))
+        rendered(&spec, &format!("vars: {{v: 1.10}}\nimages: [{images}]"))
     };
     let tag = "{name: 'r:50/web', tag: $(vars.v)}";
     let digest = "{name: web, digest: 'sha256:$(vars.v)'}";
@@ -268,7 +268,7 @@ fn a_base_that_has_not_changed_still_has_its_image() {
 }
 
 #[test]
-fn what_was_set_by_hand_becomes_the_last_patch_however_the_overlay_is_written() {
+fn a_manual_change_becomes_the_last_patch_however_the_overlay_is_written() {
     let spec = "ports: [{name: a}, {name: b}]\nrun: {command: web, args: [x, z], env: {A: a}}";
     let base = document("Service", "web", spec);
     let other = service("web, namespace: other");

@@ -6,7 +6,7 @@ use serde_json::json;
 use crate::member::{COMMIT, Member, brisk, happening, to};
 use crate::server::Server;
 
-async fn told(forge: &str, more: &[(&str, &str)], outcomes: &[Outcome]) -> (Member, Server) {
+async fn notified(forge: &str, more: &[(&str, &str)], outcomes: &[Outcome]) -> (Member, Server) {
     let (member, server) = (Member::start(brisk()), Server::start().await);
     let files = [
         ("forge", forge),
@@ -19,7 +19,7 @@ async fn told(forge: &str, more: &[(&str, &str)], outcomes: &[Outcome]) -> (Memb
     for (number, outcome) in (1..).zip(outcomes) {
         let mut happening = happening(number, *outcome);
         happening.message = "🚀long ".repeat(50);
-        member.tell(&[to("forge")], &happening);
+        member.send_notification(&[to("forge")], &happening);
     }
     (member, server)
 }
@@ -32,7 +32,7 @@ async fn a_commit_is_pending_until_it_is_healthy_or_has_failed() {
         ("gitea", "repos/acme/shop", "token SECRET", "failure"),
     ] {
         let outcomes = [Held, Applied, Lifted, Healthy, Degraded, Refused];
-        let (_member, server) = told(forge, &[], &outcomes).await;
+        let (_member, server) = notified(forge, &[], &outcomes).await;
         for state in ["pending", "pending", "success", failure, failure] {
             let request = server.next().await;
             assert_eq!(
@@ -53,7 +53,7 @@ async fn a_commit_is_pending_until_it_is_healthy_or_has_failed() {
 #[tokio::test]
 async fn github_gets_one_deployment_for_a_revision_and_none_for_one_that_is_held() {
     let environment = [("environment", "${source}")];
-    let (_member, server) = told("github", &environment, &[Held, Applied, Healthy]).await;
+    let (_member, server) = notified("github", &environment, &[Held, Applied, Healthy]).await;
     let status = format!("POST /repos/acme/shop/statuses/{COMMIT}");
     let newest = "GET /repos/acme/shop/deployments?per_page=1&environment=Source%2Fshop";
     let (make, say) = (
@@ -83,7 +83,7 @@ async fn github_gets_one_deployment_for_a_revision_and_none_for_one_that_is_held
 #[tokio::test]
 async fn gitlab_gets_its_deployment_although_it_refuses_pending_twice() {
     let files = [("environment", "prod"), ("branch", "live")];
-    let (_member, server) = told("gitlab", &files, &[Applied, Healthy, Degraded]).await;
+    let (_member, server) = notified("gitlab", &files, &[Applied, Healthy, Degraded]).await;
     let at = |method: &str, path: &str| format!("{method} /projects/acme%2Fshop/{path}");
     let (status, make) = (
         at("POST", &format!("statuses/{COMMIT}")),
@@ -125,7 +125,7 @@ async fn a_rate_limit_is_waited_for_and_another_403_is_final() {
         (by_date.to_owned(), "", "wait=120s"),
         (limit(9), "no permission", "is dropped"),
     ] {
-        let (mut member, server) = told("github", &[], &[Healthy]).await;
+        let (mut member, server) = notified("github", &[], &[Healthy]).await;
         let headers = format!("date: Thu, 01 Jan 1970 00:00:00 GMT\r\n{headers}");
         server
             .next()
@@ -139,7 +139,7 @@ async fn a_rate_limit_is_waited_for_and_another_403_is_final() {
 
 #[tokio::test]
 async fn gitlab_cancels_only_the_commits_that_will_get_no_result() {
-    let (member, server) = told("gitlab", &[], &[]).await;
+    let (member, server) = notified("gitlab", &[], &[]).await;
     for (commit, outcome, statuses) in [
         ("a", Applied, "a=pending"),
         ("b", Held, "b=pending"),
@@ -153,7 +153,7 @@ async fn gitlab_cancels_only_the_commits_that_will_get_no_result() {
     ] {
         let mut event = happening(1, outcome);
         event.revision = commit.repeat(40).parse().ok();
-        member.tell(&[to("forge")], &event);
+        member.send_notification(&[to("forge")], &event);
         for (commit, state) in statuses.split(' ').map(|it| it.split_once('=').unwrap()) {
             let line = format!("POST /projects/acme%2Fshop/statuses/{}", commit.repeat(40));
             assert_eq!(server.serve(&line, 201, json!({})).await["state"], state);
@@ -164,7 +164,7 @@ async fn gitlab_cancels_only_the_commits_that_will_get_no_result() {
 #[tokio::test]
 async fn gitlab_cancels_the_deployment_with_its_commit() {
     let files = [("environment", "prod")];
-    let (_member, server) = told("gitlab", &files, &[Applied, Outcome::Removed]).await;
+    let (_member, server) = notified("gitlab", &files, &[Applied, Outcome::Removed]).await;
     // Each event posts a status and looks up the newest deployment.
     for _ in 0..4 {
         let running = json!([{"id": 7, "sha": COMMIT, "status": "running"}]);
@@ -180,7 +180,7 @@ async fn gitlab_cancels_the_deployment_with_its_commit() {
 #[tokio::test]
 async fn gitlab_cancels_a_commit_that_an_earlier_leader_left_pending() {
     for (history, is_pending) in [(&[Applied][..], true), (&[Applied, Healthy], false)] {
-        let (member, server) = told("gitlab", &[], &[]).await;
+        let (member, server) = notified("gitlab", &[], &[]).await;
         for outcome in history {
             member
                 .notifier
@@ -190,7 +190,7 @@ async fn gitlab_cancels_a_commit_that_an_earlier_leader_left_pending() {
         }
         let (mut event, next) = (happening(3, Applied), "b".repeat(40));
         event.revision = next.parse().ok();
-        member.tell(&[to("forge")], &event);
+        member.send_notification(&[to("forge")], &event);
         let canceled = is_pending.then_some((COMMIT, "canceled"));
         for (commit, state) in canceled.into_iter().chain([(next.as_str(), "pending")]) {
             let line = format!("POST /projects/acme%2Fshop/statuses/{commit}");
@@ -202,14 +202,14 @@ async fn gitlab_cancels_a_commit_that_an_earlier_leader_left_pending() {
 #[tokio::test]
 async fn gitlab_cancels_a_held_commit_that_leaves_the_branch() {
     for (tip, last) in [(COMMIT.to_owned(), "success"), ("b".repeat(40), "canceled")] {
-        let (member, server) = told("gitlab", &[], &[Held]).await;
+        let (member, server) = notified("gitlab", &[], &[Held]).await;
         let tip = tip.parse().unwrap();
         member
             .notifier
             .as_ref()
             .unwrap()
             .cancel_withdrawn(|_| Some(&tip));
-        member.tell(&[to("forge")], &happening(2, Healthy));
+        member.send_notification(&[to("forge")], &happening(2, Healthy));
         let line = format!("POST /projects/acme%2Fshop/statuses/{COMMIT}");
         for state in ["pending", last] {
             assert_eq!(server.serve(&line, 201, json!({})).await["state"], state);
@@ -219,7 +219,7 @@ async fn gitlab_cancels_a_held_commit_that_leaves_the_branch() {
 
 #[tokio::test]
 async fn gitlab_ends_a_held_status_without_a_subscription_to_its_result() {
-    let (member, server) = told("gitlab", &[], &[]).await;
+    let (member, server) = notified("gitlab", &[], &[]).await;
     let mut recipients = [to("forge")];
     recipients[0].on = vec![Held];
     for (commit, outcome) in [
@@ -232,7 +232,7 @@ async fn gitlab_ends_a_held_status_without_a_subscription_to_its_result() {
     ] {
         let mut event = happening(1, outcome);
         event.revision = commit.repeat(40).parse().ok();
-        member.tell(&recipients, &event);
+        member.send_notification(&recipients, &event);
     }
     for (commit, state) in [
         ("a", "pending"),
@@ -247,7 +247,7 @@ async fn gitlab_ends_a_held_status_without_a_subscription_to_its_result() {
 
 #[tokio::test]
 async fn a_status_follows_a_renamed_repository_but_stays_on_its_forge() {
-    let (mut member, server) = told("github", &[], &[Healthy, Healthy]).await;
+    let (mut member, server) = notified("github", &[], &[Healthy, Healthy]).await;
     let moved = format!(
         "location: {}/repositories/7/statuses/{COMMIT}\r\n",
         server.url
@@ -264,7 +264,7 @@ async fn a_status_follows_a_renamed_repository_but_stays_on_its_forge() {
     server.next().await.answer(307, &elsewhere, json!({})).await;
     assert!(member.dropped().await.contains("it returned 307"));
 
-    let (_member, server) = told("gitlab", &[], &[Healthy]).await;
+    let (_member, server) = notified("gitlab", &[], &[Healthy]).await;
     server.next().await.answer(405, "", json!({})).await;
     server
         .serve("GET /projects/acme%2Fshop", 200, json!({"id": 7}))
@@ -285,7 +285,7 @@ async fn a_github_app_reuses_its_token_until_that_is_rejected() {
         .output();
     let key = String::from_utf8(key.unwrap().stdout).unwrap();
     let app = [("app-id", "12"), ("app-key", key.as_str())];
-    let (_member, server) = told("github", &app, &[Applied, Healthy]).await;
+    let (_member, server) = notified("github", &app, &[Applied, Healthy]).await;
     for (token, statuses) in [("one", &[201, 401][..]), ("two", &[201])] {
         let request = server.next().await;
         assert_eq!(request.line, "GET /repos/acme/shop/installation");

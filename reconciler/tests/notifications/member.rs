@@ -81,7 +81,7 @@ impl Member {
         }
     }
 
-    /// Makes the folder of a receiver, for `Source/shop` unless the files say otherwise.
+    /// Creates the folder of a receiver, for `Source/shop` unless the files specify another.
     pub(crate) fn holds(&self, name: &str, files: &[(&str, &str)]) -> PathBuf {
         let folder = self.top.path().join("credentials").join(name);
         std::fs::create_dir_all(&folder).unwrap();
@@ -93,7 +93,7 @@ impl Member {
         folder
     }
 
-    pub(crate) fn tell(&self, recipients: &[Recipient], happening: &Happening) {
+    pub(crate) fn send_notification(&self, recipients: &[Recipient], happening: &Happening) {
         self.notifier
             .as_ref()
             .unwrap()
@@ -101,7 +101,7 @@ impl Member {
     }
 
     pub(crate) fn applied(&self, name: &str, number: u64) {
-        self.tell(&[to(name)], &happening(number, Outcome::Applied));
+        self.send_notification(&[to(name)], &happening(number, Outcome::Applied));
     }
 
     /// The next line of the log about something that is dropped. None on the way holds a secret.

@@ -1,4 +1,4 @@
-//! A sandbox whose components are words, and frameworks made of them.
+//! A fake sandbox whose components are text, and frameworks made of them.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -21,17 +21,17 @@ use serde_json::{Value, json};
 
 use super::NoFork;
 
-/// A sandbox whose components are text: `describe NAME BYTES` brings a kind with a schema of that
-/// size, `fail NAME BYTES` cannot be loaded, and `hang NAME BYTES` is compiled until the test lets
-/// go of it, where it holds it at all. Their schedulers want one task of each workload, and launch
-/// it where they are offered room. `autoscale NAME BYTES` brings a kind that can be autoscaled,
-/// whose workloads get no task while `instances` is 0.
+/// A sandbox whose components are text: `describe NAME BYTES` defines a kind with a schema of that
+/// size, `fail NAME BYTES` cannot be loaded, and `hang NAME BYTES` compiles until the test releases
+/// it, if the test blocks it at all. Their schedulers demand one task of each workload, and launch
+/// it on the first offer. `autoscale NAME BYTES` defines a kind that can be autoscaled, whose
+/// workloads get no task while `instances` is 0.
 #[derive(Default)]
-pub(crate) struct Talker {
+pub(crate) struct TextHost {
     pub(crate) hanging: Mutex<Option<Receiver<()>>>,
     /// The components that are loaded.
     pub(crate) loaded: Mutex<BTreeSet<Digest>>,
-    /// Whether all turns are void.
+    /// Whether all turns abort.
     pub(crate) is_broken: AtomicBool,
     /// Whether it takes turns on forks as it does others; else they do nothing.
     pub(crate) has_forks: bool,
@@ -39,7 +39,7 @@ pub(crate) struct Talker {
     pub(crate) turns: Mutex<Vec<(SeatId, Vec<WorkloadId>)>>,
 }
 
-impl SchedulerHost for Talker {
+impl SchedulerHost for TextHost {
     fn load(
         &self,
         digest: &Digest,
@@ -147,7 +147,7 @@ impl SchedulerHost for Talker {
     }
 }
 
-struct Fork<'a>(&'a Talker);
+struct Fork<'a>(&'a TextHost);
 
 impl ForkTurns for Fork<'_> {
     fn turn(&self, request: &TurnRequest) -> Result<TurnOutcome, TurnError> {
@@ -155,7 +155,7 @@ impl ForkTurns for Fork<'_> {
     }
 }
 
-/// A Framework object whose component says this.
+/// A Framework object whose component is this text.
 pub(crate) async fn framework(
     kernel: &Kernel,
     name: &str,
