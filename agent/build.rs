@@ -6,10 +6,11 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 /// What the shim is built from, relative to this package.
-const SOURCES: [&str; 5] = [
+const SOURCES: [&str; 6] = [
     "shim/src",
     "shim/Cargo.toml",
     "../crates/atomic-file/src",
+    "../crates/task-log/src",
     "../Cargo.toml",
     "../Cargo.lock",
 ];

@@ -3,43 +3,15 @@
 use std::fs::{self, File, OpenOptions};
 use std::io::{Read, Write};
 use std::os::unix::fs::{MetadataExt, OpenOptionsExt};
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
+
+use kelson_task_log::rotation::{record_loss, rotated_path};
+use kelson_task_log::time_index::{IndexWriter, index_path};
 
 use crate::record::LogLimit;
-use crate::time_index::{IndexWriter, index_path};
 
 /// An index may fill one disk block, however small the limit of its log file is.
 const MIN_INDEX_LIMIT: u64 = 4096;
-
-/// The path of the file that was rotated `age` times; 0 is the current file.
-pub fn rotated_path(path: &Path, age: u32) -> PathBuf {
-    if age == 0 {
-        return path.to_owned();
-    }
-    let mut name = path.as_os_str().to_owned();
-    name.push(format!(".{age}"));
-    PathBuf::from(name)
-}
-
-/// The file whose presence means that rotation has deleted output of this log.
-pub fn loss_marker(path: &Path) -> PathBuf {
-    path.with_extension("lost")
-}
-
-/// The bytes that rotation has deleted; `None` if an older shim has left its marker empty.
-pub fn lost_bytes(path: &Path) -> Option<u64> {
-    fs::read(loss_marker(path)).map_or(Some(0), |it| it.try_into().ok().map(u64::from_le_bytes))
-}
-
-fn record_loss(path: &Path, bytes: u64) -> std::io::Result<()> {
-    let total = lost_bytes(path).unwrap_or_default().saturating_add(bytes);
-    let mut marker = OpenOptions::new()
-        .write(true)
-        .create(true)
-        .truncate(false)
-        .open(loss_marker(path))?;
-    marker.write_all(&total.to_le_bytes())
-}
 
 /// A log file that is rotated when it is full.
 #[derive(Debug)]

@@ -6,8 +6,8 @@ use std::os::unix::fs::{FileExt, MetadataExt};
 use std::path::Path;
 
 use kelson_proto::v1::LogFilter;
-use kelson_shim::rotated_path;
-use kelson_shim::time_index::TimeIndex;
+use kelson_task_log::rotation::rotated_path;
+use kelson_task_log::time_index::TimeIndex;
 
 /// Maximum number of rotated files that are read.
 pub(super) const MAX_FILES: u32 = 32;

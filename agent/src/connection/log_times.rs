@@ -5,7 +5,7 @@ use std::io::{self, Seek, Write};
 use std::path::Path;
 
 use jiff::Timestamp;
-use kelson_shim::time_index::TimeIndex;
+use kelson_task_log::time_index::TimeIndex;
 
 /// Stamps one output stream, across its files.
 #[derive(Debug, Default)]

@@ -16,7 +16,7 @@ use super::log_times::Stamper;
 use crate::layout::Layout;
 use crate::log_retention::RetainedLogs;
 use crate::record::{EXITED, RESTART};
-use kelson_shim::loss_marker;
+use kelson_task_log::rotation::loss_marker;
 
 /// Maximum number of bytes in one message.
 const CHUNK_BYTES: usize = 64 << 10;
@@ -26,7 +26,7 @@ const FOLLOW_INTERVAL: Duration = Duration::from_millis(150);
 const GAP: &str = "\n[kelson: output may be missing here: the log was rotated during the read]\n";
 
 fn rotated(path: &Path, age: u32) -> PathBuf {
-    kelson_shim::rotated_path(path, age)
+    kelson_task_log::rotation::rotated_path(path, age)
 }
 
 /// Reads rotated files from oldest to newest, and follows them as they grow and rotate.

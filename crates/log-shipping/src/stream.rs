@@ -13,8 +13,8 @@ use std::path::{Path, PathBuf};
 use std::time::Instant;
 
 use kelson_atomic_file::{Mode, replace};
-use kelson_shim::log_rotation::{lost_bytes, rotated_path};
-use kelson_shim::time_index::{TimeIndex, index_path};
+use kelson_task_log::rotation::{lost_bytes, rotated_path};
+use kelson_task_log::time_index::{TimeIndex, index_path};
 
 use crate::record::Labels;
 

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use kelson_log_shipping::{Labels, LogFile, RecordType, Shipper};
 use kelson_model::config::{ConfigValues, SinkStatus};
-use kelson_shim::log_rotation::{loss_marker, lost_bytes, rotated_path};
+use kelson_task_log::rotation::{loss_marker, lost_bytes, rotated_path};
 use kelson_testkit::{Look, wait_for};
 use tempfile::TempDir;
 use tokio::runtime::Runtime;

@@ -6,7 +6,7 @@ use std::os::unix::fs::MetadataExt as _;
 use std::process::{Child, Stdio};
 
 use kelson_log_shipping::validate_sink;
-use kelson_shim::time_index::index_path;
+use kelson_task_log::time_index::index_path;
 use kelson_testkit::programs::Package;
 use serde_json::{Value, json};
 use tempfile::TempDir;

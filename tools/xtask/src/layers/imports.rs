@@ -158,7 +158,7 @@ mod tests {
         assert_eq!(
             found,
             [
-                "kelson-agent: imports kelson-kernel, and may import kelson-volume-copy, kelson-log-shipping, kelson-telemetry, kelson-dependencies, kelson-restic, kelson-images, kelson-model, kelson-proto, kelson-trust, kelson-agent-core, kelson-agent-network, kelson-agent-proxy, kelson-shim only"
+                "kelson-agent: imports kelson-kernel, and may import kelson-volume-copy, kelson-log-shipping, kelson-telemetry, kelson-dependencies, kelson-restic, kelson-images, kelson-model, kelson-proto, kelson-trust, kelson-agent-core, kelson-agent-network, kelson-agent-proxy, kelson-shim, kelson-task-log only"
             ]
         );
     }

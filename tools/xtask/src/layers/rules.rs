@@ -104,14 +104,16 @@ pub(crate) const CRATES: &[CrateRule] = &[
             "kelson-agent-network",
             "kelson-agent-proxy",
             "kelson-shim",
+            "kelson-task-log",
         ],
     ),
-    rule("kelson-shim", &[]),
+    rule("kelson-shim", &["kelson-task-log"]),
+    rule("kelson-task-log", &[]),
     rule(
         "kelson-log-shipping",
         &[
             "kelson-model",
-            "kelson-shim",
+            "kelson-task-log",
             "kelson-telemetry",
             "kelson-trust",
         ],

@@ -66,16 +66,19 @@ impl TimeIndex {
 
 /// Writes the index of one log file.
 #[derive(Debug, Default)]
-pub(crate) struct IndexWriter {
+pub struct IndexWriter {
     file: Option<File>,
     last_ms: u64,
     /// Bytes written.
-    pub(crate) size: u64,
+    pub size: u64,
 }
 
 impl IndexWriter {
     /// Records the time of the bytes that are about to be appended to `file`.
-    pub(crate) fn stamp(&mut self, log: &Path, file: &File) -> io::Result<()> {
+    ///
+    /// # Errors
+    /// The index cannot be written.
+    pub fn stamp(&mut self, log: &Path, file: &File) -> io::Result<()> {
         let now = UNIX_EPOCH.elapsed().unwrap_or_default().as_millis();
         let now = u64::try_from(now).unwrap_or(u64::MAX);
         if now <= self.last_ms {
