@@ -4,6 +4,7 @@ mod agents;
 mod golden;
 mod hashes;
 mod replies;
+mod roles;
 mod samples;
 mod sources;
 mod template_fields;
