@@ -6,31 +6,22 @@
 //! revocation takes effect with the next entry. *Assumes:* the receiving member has verified
 //! certificates and token secrets.
 
-mod edits;
-mod manual_changes;
-mod sources;
-mod volumes;
-
 mod lockouts;
+mod manual_changes;
 
 use core::net::IpAddr;
 
 use kelson_model::access::{Role, Subject};
-use kelson_model::cluster::ClusterChange;
 use kelson_model::code::Code;
-use kelson_model::declared::{RESERVED_KINDS, is_for_reconciler, source_key};
-use kelson_model::feature::Feature;
-use kelson_model::id::{AgentId, MemberId, TaskId, TokenId};
-use kelson_model::namespace::{NAMESPACE, declared_namespace};
+use kelson_model::id::{AgentId, MemberId, TokenId};
 use kelson_model::object::Namespace;
 use kelson_model::principal::Principal;
 use kelson_model::quantity::Millis;
-use kelson_model::request::{Refusal, SetField};
+use kelson_model::request::Refusal;
 use kelson_model::time::{ClusterTime, WallTime};
 use serde::{Deserialize, Serialize};
 
-use self::edits::needs_cluster_admin;
-use crate::command::{ChangeUpgrade, Command, RecordAudit, leader_commands, member_commands};
+pub use crate::access_scope::AccessScope;
 use crate::record::{Grant, GrantKey};
 use crate::reply::refusal;
 use crate::state::State;
@@ -142,30 +133,6 @@ impl Known {
     pub fn agent(&self) -> Option<AgentId> {
         let is_agent = self.node_role() == Some(Role::Agent);
         is_agent.then(|| self.name.parse().ok()).flatten()
-    }
-}
-
-/// The scope that a request accesses.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub enum AccessScope {
-    /// Nothing that has an owner.
-    Unscoped,
-    /// One namespace.
-    In(Namespace),
-    /// The whole cluster.
-    ClusterWide,
-}
-
-impl AccessScope {
-    /// The scope of a namespace, or the whole cluster for `None`.
-    pub fn for_namespace(namespace: Option<&Namespace>) -> Self {
-        namespace.map_or(Self::ClusterWide, |namespace| Self::In(namespace.clone()))
-    }
-
-    /// The scope of a task's namespace. An unknown task needs cluster-wide access.
-    pub fn for_task(state: &State, task: Option<TaskId>) -> Self {
-        let task = task.and_then(|task| state.tasks.get(task));
-        Self::for_namespace(task.map(|task| &task.object().namespace))
     }
 }
 
@@ -456,170 +423,4 @@ fn list<'a>(rights: impl Iterator<Item = &'a RoleBinding>) -> String {
 fn unauthenticated(message: String) -> Refusal {
     let hint = "authenticate with a certificate or a valid token of this cluster";
     refusal(Code::Unauthenticated, message, hint)
-}
-
-impl Command {
-    /// The role and scope that the caller needs; `None` for a join, which its token authorizes.
-    pub fn required_role(&self, state: &State) -> Option<(Role, AccessScope)> {
-        Some(match self {
-            // Desired state from git, submitted by a member's reconciler.
-            Self::Stage(_)
-            | Self::Accept(_)
-            | Self::ReportSource(_)
-            | Self::RecordDrift(_)
-            | Self::RecordFate(_)
-            | Self::DeclareSource(_) => (Role::Admin, AccessScope::ClusterWide),
-            // These objects define what sources are permitted to do.
-            Self::SetField(SetField { object, .. }) if is_for_reconciler(&object.kind) => {
-                (Role::Admin, AccessScope::ClusterWide)
-            }
-            Self::RemoveObject(remove) if RESERVED_KINDS.contains(&&*remove.object.kind) => {
-                (Role::Admin, AccessScope::ClusterWide)
-            }
-            Self::RemoveObject(remove) => (
-                Role::Operator,
-                AccessScope::In(remove.object.namespace.clone()),
-            ),
-            Self::AskFetch(ask) => {
-                let declaring = source_key(&ask.source).map(|key| key.namespace);
-                (
-                    Role::Operator,
-                    AccessScope::for_namespace(declaring.as_ref()),
-                )
-            }
-            Self::SetOverride(set) => sources::for_override(state, set),
-            Self::Confirm(confirm) => sources::for_confirmation(state, confirm),
-            Self::UndoRollout(it) => (Role::Operator, AccessScope::In(it.object.namespace.clone())),
-            Self::SetField(set) if needs_cluster_admin(state, set) => {
-                (Role::Admin, AccessScope::ClusterWide)
-            }
-            // A namespace's quota is set by the administrator of its parent.
-            Self::SetField(set) if set.object.kind == NAMESPACE => {
-                let parent =
-                    declared_namespace(&set.object).and_then(|namespace| namespace.parent());
-                (Role::Admin, AccessScope::for_namespace(parent.as_ref()))
-            }
-            Self::SetNamespace(set) => (
-                Role::Admin,
-                AccessScope::for_namespace(set.namespace.parent().as_ref()),
-            ),
-            Self::SetField(set) => {
-                let namespace = set.object.namespace.clone();
-                (Role::Operator, AccessScope::In(namespace))
-            }
-            Self::CallFramework(call)
-                if state.has(Feature::CanaryAnalysis)
-                    && call.verb == crate::command::CallFramework::ANALYSIS =>
-            {
-                (Role::Member, AccessScope::ClusterWide)
-            }
-            Self::CallFramework(call) => {
-                let namespace = call.namespace.clone();
-                (Role::Operator, AccessScope::In(namespace))
-            }
-            Self::SkipWorkload(skip) => (
-                Role::Operator,
-                AccessScope::In(skip.object.namespace.clone()),
-            ),
-            Self::TestBackup(it) => (Role::Operator, AccessScope::In(it.object.namespace.clone())),
-            Self::AcceptRepository(it) => {
-                (Role::Operator, AccessScope::In(it.object.namespace.clone()))
-            }
-            Self::CreateBackup(it) => {
-                (Role::Operator, AccessScope::In(it.object.namespace.clone()))
-            }
-            Self::RestartWorkload(it) => {
-                (Role::Operator, AccessScope::In(it.object.namespace.clone()))
-            }
-            Self::RecordTaskAccess(it) => {
-                (Role::Operator, AccessScope::In(it.object.namespace.clone()))
-            }
-            Self::StopTask(stop) => (
-                Role::Operator,
-                AccessScope::for_task(state, Some(stop.task)),
-            ),
-            Self::DeleteVolume(delete) => volumes::operator_of(state, delete.volume),
-            Self::ChangeVolumes(change) => volumes::required_role(state, change),
-            Self::DrainAgent(_)
-            | Self::CordonAgent(_)
-            | Self::ResumeAgent(_)
-            | Self::DeclareGone(_)
-            | Self::MoveTasks(_) => (Role::Operator, AccessScope::ClusterWide),
-            Self::SetLossLimit(_)
-            | Self::ResetLossLimit(_)
-            | Self::FinishRestore(_)
-            | Self::SetVirtualIpRange(_)
-            | Self::AdmitMember(_)
-            | Self::RemoveMember(_) => (Role::Admin, AccessScope::ClusterWide),
-            Self::RecordAudit(RecordAudit::Reset { .. }) => {
-                (Role::Operator, AccessScope::ClusterWide)
-            }
-            Self::RecordAudit(RecordAudit::ReadLogs(object)) => {
-                (Role::Reader, AccessScope::In(object.namespace.clone()))
-            }
-            Self::RecordAudit(RecordAudit::ReadUsage(namespace)) => (
-                Role::Reader,
-                namespace
-                    .clone()
-                    .map_or(AccessScope::ClusterWide, AccessScope::In),
-            ),
-            Self::RecordAudit(RecordAudit::ReadDump(object)) => {
-                (Role::Operator, AccessScope::In(object.namespace.clone()))
-            }
-            Self::RecordAudit(RecordAudit::ShowSecret(secret)) => {
-                (Role::Admin, AccessScope::In(secret.namespace.clone()))
-            }
-            Self::RecordAudit(
-                RecordAudit::Promote(_)
-                | RecordAudit::Transfer(_)
-                | RecordAudit::SaveSnapshot
-                | RecordAudit::ExportKeys
-                | RecordAudit::CreateKey(_)
-                | RecordAudit::DropKey(_),
-            ) => (Role::Admin, AccessScope::ClusterWide),
-            // A namespace's administrator manages access to it.
-            Self::CreateToken(create) => (
-                Role::Admin,
-                AccessScope::for_namespace(create.namespace.as_ref()),
-            ),
-            Self::RevokeToken(revoke) => {
-                let token = state.tokens.get(&revoke.token);
-                let namespace = token.and_then(|token| token.namespace.as_ref());
-                (Role::Admin, AccessScope::for_namespace(namespace))
-            }
-            Self::GrantRole(grant) => (
-                Role::Admin,
-                AccessScope::for_namespace(grant.namespace.as_ref()),
-            ),
-            Self::RevokeRole(revoke) => (
-                Role::Admin,
-                AccessScope::for_namespace(revoke.namespace.as_ref()),
-            ),
-            Self::LockOut(_)
-            | Self::Unlock(_)
-            | Self::SetProvider(_)
-            | Self::SetConfig(_)
-            | Self::RotateCa(_) => (Role::Admin, AccessScope::ClusterWide),
-            Self::ChangeWorkloadCa(it) if it.is_requested() => {
-                (Role::Admin, AccessScope::ClusterWide)
-            }
-            Self::ChangeUpgrade(change) => match **change {
-                ChangeUpgrade::Requested(ClusterChange::Upload(_)) => {
-                    (Role::Admin, AccessScope::ClusterWide)
-                }
-                ChangeUpgrade::Requested(ClusterChange::Retry) => {
-                    (Role::Operator, AccessScope::ClusterWide)
-                }
-                ChangeUpgrade::Reported(..)
-                | ChangeUpgrade::Halt(_)
-                | ChangeUpgrade::AdvanceWithoutRestart(_) => {
-                    (Role::Member, AccessScope::ClusterWide)
-                }
-            },
-            leader_commands!() | member_commands!() => (Role::Member, AccessScope::ClusterWide),
-            Self::UseToken(_) => return None,
-            #[cfg(feature = "next")]
-            Self::Note(_) => (Role::Operator, AccessScope::ClusterWide),
-        })
-    }
 }

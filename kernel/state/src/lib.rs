@@ -19,11 +19,12 @@
 //!
 //! | Modules | Contents |
 //! |---|---|
+//! | `encoding` | the primitives and macros of the binary encoding |
 //! | `reply`, `context`, [`object`], [`record`], `port_allocation`, `tasks` | stored values |
 //! | `state`, [`version`] | tables, derived indexes, the change journal |
 //! | [`placement`] | capacity, constraints, preemption victims, quotas |
 //! | [`lifecycle`], [`upgrade`] | transitions that commands share |
-//! | [`command`], `entry` | one file per command, grouped by topic |
+//! | `access_scope`, [`command`], `entry` | the table of commands, and one file for each |
 //! | [`codec`] | entries, snapshots, state hashes, recordings |
 //! | [`authz`], `audit`, `apply` | authorization, the audit log, deduplication of requests |
 //! | [`assignment`], [`endpoints`], [`policy`], [`certificate_names`], [`report`] | views |
@@ -32,6 +33,10 @@
 //! Decisions that only the leader makes, such as offers, are in `kelson-scheduling`. Read
 //! `state.rs` first, then `apply.rs`.
 
+#[macro_use]
+mod encoding;
+
+mod access_scope;
 mod apply;
 pub mod assignment;
 mod audit;

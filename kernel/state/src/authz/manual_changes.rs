@@ -1,19 +1,33 @@
-//! Keeps a team from working around a cluster-wide operator's pin or suspension.
+//! Manual changes: what Policies see of one, and whether a team would work around a cluster-wide
+//! operator's pin or suspension with it.
 
-use kelson_model::id::VolumeId;
 use kelson_model::object::ObjectKey;
 use kelson_model::request::Refusal;
-use kelson_model::volume_transfer::ChangeVolumes;
-use serde_json::Value;
+use kelson_model::spec::Spec;
 
-use crate::command::{CallFramework, Command};
+use crate::command::{Command, Proposer, set_at};
 use crate::context::Context;
+use crate::lifecycle::rollback::{UndoTarget, checked_target};
 use crate::state::State;
 
-/// The calls that leave a workload's version and tasks as they are.
-const HARMLESS_VERBS: [&str; 2] = ["pause", "run"];
-
 impl Command {
+    /// The object that an edit or a rollback changes, and its new specification. `None` for other
+    /// commands, for a revert to git, and if `apply` will reject it.
+    pub fn manual_change(&self, state: &State) -> Option<(&ObjectKey, Spec)> {
+        if let Self::UndoRollout(undo) = self {
+            let object = state.objects.get(&undo.object)?;
+            let target = checked_target(state, object, UndoTarget::Generation(undo.to)).ok()?;
+            let reader = state.template_reader(&undo.object);
+            return Some((&undo.object, object.spec_after_restore(target, reader)));
+        }
+        let Self::SetField(set) = self else {
+            return None;
+        };
+        let mut spec = state.objects.get(&set.object)?.spec.value();
+        set_at(&mut spec, set.path.strip_prefix("/spec")?, &set.value)?;
+        Some((&set.object, spec.into()))
+    }
+
     /// Checks the request of a caller who has only a namespace role.
     ///
     /// # Errors
@@ -34,47 +48,10 @@ impl Command {
         {
             return Ok(());
         }
-        let mut changed = self.changed_objects(state).into_iter();
+        let Proposer::Client(command) = self.proposer() else {
+            return Ok(());
+        };
+        let mut changed = command.changed_objects(state).into_iter();
         changed.try_for_each(|key| state.check_team_change(key, context.wall))
     }
-
-    /// The objects whose specification, tasks or data a manual command changes.
-    fn changed_objects<'a>(&'a self, state: &'a State) -> Vec<&'a ObjectKey> {
-        let owner = |volume: &VolumeId| state.volumes.get(volume).map(|it| &it.object);
-        let object = match self {
-            Self::SetField(it) => Some(&it.object),
-            Self::UndoRollout(it) => Some(&it.object),
-            Self::RestartWorkload(it) => Some(&it.object),
-            Self::SkipWorkload(it) => Some(&it.object),
-            Self::RemoveObject(it) => Some(&it.object),
-            Self::StopTask(it) => state.tasks.get(it.task).map(|it| it.object()),
-            Self::DeleteVolume(it) => owner(&it.volume),
-            Self::ChangeVolumes(change) => match change {
-                ChangeVolumes::Move(it) => owner(&it.volume),
-                ChangeVolumes::Cancel(volume) | ChangeVolumes::Revert(volume) => owner(volume),
-                ChangeVolumes::StartEmpty(object) => Some(object),
-                ChangeVolumes::Restore(it) => Some(&it.object),
-            },
-            Self::CallFramework(call) => return called_workloads(state, call),
-            _ => None,
-        };
-        Vec::from_iter(object)
-    }
-}
-
-/// The workloads that a call names. Without a name, it may act on any of its seat.
-fn called_workloads<'a>(state: &'a State, call: &CallFramework) -> Vec<&'a ObjectKey> {
-    if HARMLESS_VERBS.contains(&call.verb.as_str()) {
-        return Vec::new();
-    }
-    let arguments: Value = serde_json::from_str(&call.arguments).unwrap_or_default();
-    let name = arguments.get("name").and_then(Value::as_str);
-    let name = name.and_then(|it| it.rsplit('/').next());
-    let is_called = |key: &&ObjectKey| {
-        let framework = || state.framework_for(&key.kind, &key.namespace);
-        key.namespace == call.namespace
-            && name.is_none_or(|it| key.name == it)
-            && framework().is_some_and(|it| it.key.name == call.framework)
-    };
-    state.workloads.values().filter(is_called).collect()
 }

@@ -6,38 +6,13 @@ use kelson_model::access::{Role, Subject};
 use kelson_model::enrol::Joining;
 use kelson_model::secret::SecretName;
 
-use super::error::CodecError;
-use super::reader::Reader;
-use super::schema::Form;
-use super::writer::Writer;
-use crate::command::{
-    AcknowledgeCaRotation, CreateToken, GrantRole, LockOut, RecordAudit, RecordTaskAccess,
-    RevokeRole, RevokeToken, RotateCa, SetProvider, TaskTool, Unlock, UseToken,
-};
+use crate::encoding::{CodecError, Form, Reader, Writer};
 use crate::entry::RequestOrigin;
 use crate::record::{
     AuditRecord, Grant, GrantKey, JoinedNode, KeySource, Lockout, Provider, TokenRecord, TrustedCas,
 };
 
-#[cfg(feature = "next")]
-use crate::command::Note;
-
 numbers!(Role, "role" { 0 = Reader, 1 = Operator, 2 = Admin, 3 = Agent, 4 = Member });
-form!(CreateToken {
-    role,
-    namespace,
-    name,
-    hash,
-    ttl,
-    uses
-});
-form!(UseToken {
-    token,
-    hash,
-    key,
-    joining
-});
-form!(RevokeToken { token });
 form!(TokenRecord {
     id,
     role,
@@ -52,30 +27,14 @@ form!(TokenRecord {
     joined
 });
 form!(JoinedNode { key, id });
-form!(GrantRole {
-    who,
-    role,
-    namespace
-});
-form!(RevokeRole { who, namespace });
 form!(GrantKey { who, namespace });
 form!(Grant { role, by, created });
-form!(LockOut { who });
-form!(RecordTaskAccess {
-    task,
-    object,
-    tool,
-    target
-});
-numbers!(TaskTool, "task tool" { 0 = Exec, 1 = PortForward });
 form!(SecretName { namespace, name });
-form!(Unlock { who });
 form!(Lockout { by, created, until });
 form!(AuditRecord {
     index, at, by, from, action as Name, target, refused, tenant as Name since 3,
     #[cfg(feature = "next")] member since 6,
 });
-form!(SetProvider { provider });
 form!(Provider {
     issuer,
     audience,
@@ -88,15 +47,12 @@ form!(TrustedCas {
     newest_issues,
     since
 });
-form!(AcknowledgeCaRotation { node, since });
 form!(RequestOrigin {
     rules_revision,
     from,
     by_team since 5,
     #[cfg(feature = "next")] member since 6,
 });
-#[cfg(feature = "next")]
-form!(Note { text });
 
 impl Form for Subject {
     fn put(&self, to: &mut Writer) {
@@ -105,124 +61,6 @@ impl Form for Subject {
     fn take(from: &mut Reader<'_>) -> Result<Self, CodecError> {
         let name = from.name()?.parse();
         name.map_err(|_| CodecError::Value("a name of somebody"))
-    }
-}
-
-impl Form for RotateCa {
-    fn put(&self, to: &mut Writer) {
-        match self {
-            Self::Begin {
-                current: present,
-                next,
-            } => {
-                to.number(0);
-                present.put(to);
-                next.put(to);
-            }
-            Self::Switch {
-                skip_agents: anyway,
-            } => {
-                to.number(1);
-                anyway.put(to);
-            }
-            Self::Drop {
-                skip_agents: anyway,
-            } => {
-                to.number(2);
-                anyway.put(to);
-            }
-        }
-    }
-    fn take(from: &mut Reader<'_>) -> Result<Self, CodecError> {
-        Ok(match from.number()? {
-            0 => Self::Begin {
-                current: Form::take(from)?,
-                next: Form::take(from)?,
-            },
-            1 => Self::Switch {
-                skip_agents: Form::take(from)?,
-            },
-            2 => Self::Drop {
-                skip_agents: Form::take(from)?,
-            },
-            number => {
-                return Err(CodecError::Unknown {
-                    what: "step from one CA to the next",
-                    number,
-                });
-            }
-        })
-    }
-}
-
-impl Form for RecordAudit {
-    fn put(&self, to: &mut Writer) {
-        match self {
-            Self::Promote(member) => {
-                to.number(0);
-                member.put(to);
-            }
-            Self::Transfer(member) => {
-                to.number(1);
-                member.put(to);
-            }
-            Self::Reset {
-                framework,
-                namespace,
-            } => {
-                to.number(2);
-                framework.put(to);
-                namespace.put(to);
-            }
-            Self::SaveSnapshot => to.number(3),
-            Self::ExportKeys => to.number(9),
-            Self::ShowSecret(secret) => {
-                to.number(4);
-                secret.put(to);
-            }
-            Self::CreateKey(key) => {
-                to.number(5);
-                key.put(to);
-            }
-            Self::DropKey(key) => {
-                to.number(6);
-                key.put(to);
-            }
-            Self::ReadLogs(object) => {
-                to.number(7);
-                object.put(to);
-            }
-            Self::ReadDump(object) => {
-                to.number(10);
-                object.put(to);
-            }
-            Self::ReadUsage(namespace) => {
-                to.number(8);
-                namespace.put(to);
-            }
-        }
-    }
-    fn take(from: &mut Reader<'_>) -> Result<Self, CodecError> {
-        Ok(match from.number()? {
-            0 => Self::Promote(Form::take(from)?),
-            1 => Self::Transfer(Form::take(from)?),
-            2 => Self::Reset {
-                framework: Form::take(from)?,
-                namespace: Form::take(from)?,
-            },
-            3 => Self::SaveSnapshot,
-            4 => Self::ShowSecret(Form::take(from)?),
-            5 => Self::CreateKey(Form::take(from)?),
-            6 => Self::DropKey(Form::take(from)?),
-            7 => Self::ReadLogs(Form::take(from)?),
-            8 => Self::ReadUsage(Form::take(from)?),
-            9 => Self::ExportKeys,
-            10 => Self::ReadDump(Form::take(from)?),
-            number => {
-                let what = "deed";
-                return Err(CodecError::Unknown { what, number });
-            }
-        })
     }
 }
 

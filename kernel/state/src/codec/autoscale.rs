@@ -4,7 +4,6 @@ use kelson_model::autoscale::{
     Autoscale, ScaleCondition, ScaleDecision, ScaleInput, ScaleMetric, ScaleQuery, ScaleReason,
 };
 
-use crate::command::{Scale, ScaleChange};
 use crate::object::ScaleState;
 
 numbers!(ScaleMetric, "autoscaling metric" {
@@ -47,10 +46,3 @@ form!(ScaleState {
     condition,
     warm_agents
 });
-form!(ScaleChange {
-    workload,
-    decision,
-    stop_first,
-    condition
-});
-form!(Scale { changes });

@@ -1,14 +1,8 @@
-//! Encodings of backup records and their commands.
+//! Encodings of backup records.
 
-use kelson_model::backup_status::{
-    BackupMethod, BackupProgress, BackupStatus, CompletedBackup, CreateBackup,
-};
-use kelson_model::backup_store::AcceptRepository;
-use kelson_model::backup_test::{
-    BackupTestStatus, CompletedRestore, RestoreResult, RunningTest, TestBackup,
-};
+use kelson_model::backup_status::{BackupMethod, BackupProgress, BackupStatus, CompletedBackup};
+use kelson_model::backup_test::{BackupTestStatus, CompletedRestore, RestoreResult, RunningTest};
 
-use crate::command::{DeclareAllLost, RecordBackups, RecordRepository};
 use crate::record::{BackupRecord, KnownRepository, RepositoryStatus};
 
 numbers!(BackupMethod, "method of a backup" { 0 = Live, 1 = Quiesced, 2 = Dump, 3 = Snapshot });
@@ -64,7 +58,6 @@ form!(CompletedRestore {
     result,
     note
 });
-form!(TestBackup { object });
 form!(CompletedBackup {
     id,
     time,
@@ -74,18 +67,9 @@ form!(CompletedBackup {
     added
 });
 form!(BackupProgress { done, total });
-form!(CreateBackup { object });
-form!(RecordBackups {
-    object,
-    series,
-    repository
-});
-form!(DeclareAllLost { agents });
 form!(KnownRepository {
     location,
     id,
     cluster,
     accepted
 });
-form!(AcceptRepository { object });
-form!(RecordRepository { object, known });

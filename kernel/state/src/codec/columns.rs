@@ -1,8 +1,6 @@
 //! Columnar delta encoding for rows of integers. If rows are similar, each value takes one byte.
 
-use super::error::CodecError;
-use super::reader::Reader;
-use super::writer::Writer;
+use crate::encoding::{CodecError, Reader, Writer};
 
 /// Writes the first `width` values of each row, column by column. The row count is not written.
 pub(super) fn put_columns<const N: usize>(rows: &[[u64; N]], width: usize, to: &mut Writer) {

@@ -1,6 +1,5 @@
 //! Encodings of the replicated configuration.
 
-use crate::command::{RecordShipping, SetConfig};
 use crate::record::{ConfigContent, ConfigRecord};
 
 form!(ConfigContent {
@@ -13,14 +12,4 @@ form!(ConfigRecord {
     content,
     version,
     shipped
-});
-form!(SetConfig {
-    key,
-    replaces,
-    content
-});
-form!(RecordShipping {
-    sink,
-    shipped,
-    health
 });

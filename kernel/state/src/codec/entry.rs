@@ -4,11 +4,8 @@ use kelson_model::principal::Principal;
 use kelson_model::time::{ClusterTime, WallTime};
 
 use super::command::{put_command, take_command};
-use super::error::CodecError;
-use super::reader::Reader;
-use super::schema::Form;
 use super::version::{FORMAT_BYTE, Since, level_of, newest, take_format_byte};
-use super::writer::Writer;
+use crate::encoding::{CodecError, Form, Reader, Writer};
 use crate::entry::{Entry, RequestOrigin};
 
 /// Maximum size of an encoded entry. The Raft log rejects larger payloads.

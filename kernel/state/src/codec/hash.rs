@@ -22,9 +22,8 @@ use kelson_model::object::ObjectKey;
 use kelson_scheduler_api::SeatId;
 use siphasher::sip128::{Hasher128 as _, SipHasher13};
 
-use super::schema::Form;
 use super::table::{TABLES, Table};
-use super::writer::Writer;
+use crate::encoding::{Form, Writer};
 use crate::object::Object;
 use crate::record::{Seat, Staged};
 use crate::state::{Records, State};

@@ -2,10 +2,7 @@
 
 use std::sync::Arc;
 
-use super::error::CodecError;
-use super::reader::Reader;
-use super::schema::Form;
-use super::writer::Writer;
+use crate::encoding::{CodecError, Form, Reader, Writer};
 use crate::state::{RowKey, SeatTombstone};
 
 impl Form for RowKey {

@@ -9,34 +9,15 @@ use kelson_model::framework::{
 use kelson_model::member::{MemberDescription, Supports};
 use kelson_model::namespace::Reservation;
 use kelson_model::node_health::{ConditionKind, NodeCondition, ProbeReport};
-use kelson_model::request::{
-    CordonAgent, DeclareGone, DrainAgent, FinishRestore, MoveTasks, ResetLossLimit, ResumeAgent,
-    SetLossLimit,
-};
 use kelson_model::session::SessionEnd;
 
-use super::error::CodecError;
-use super::reader::Reader;
-use super::schema::{FieldCodec, Form, Name};
-use super::writer::Writer;
-use crate::command::{
-    AdmitMember, AgentBatch, AgentCommand, BootstrapCluster, EnforceQuota, FailFramework,
-    HealTasks, InstallFramework, Preempt, ProcessAgentDeadlines, RecordAgentDrift, RecordMember,
-    RecordNodeHealth, RecordProxy, RegisterAgent, RemoveMember, SetAgentState, SetClock,
-    SetClusterVersion, SetNetworkFault,
-};
+use crate::command::AgentCommand;
+use crate::encoding::{CodecError, FieldCodec, Form, Name, Reader, Writer};
 use crate::record::{
     Agent, Claim, Cordon, Drain, Framework, HeldDevice, MemberRecord, NetworkFault, NodeHealth,
 };
 use crate::version::CLUSTER_VERSION;
 
-form!(BootstrapCluster { cluster });
-form!(AdmitMember { description });
-form!(RecordMember {
-    member,
-    description
-});
-form!(RemoveMember { member });
 form!(Supports { oldest, newest });
 form!(MemberDescription { name as Name, address, version as Name, supports });
 form!(MemberRecord {
@@ -44,51 +25,6 @@ form!(MemberRecord {
     key,
     description,
     removed_at
-});
-form!(SetClusterVersion { version });
-form!(SetClock { epoch });
-form!(RegisterAgent {
-    agent,
-    token,
-    incarnation,
-    description,
-    cluster
-});
-form!(AgentBatch { commands });
-form!(SetAgentState {
-    agent,
-    incarnation,
-    session,
-    state,
-    is_leaving
-});
-form!(RecordAgentDrift {
-    agent,
-    incarnation,
-    task,
-    field,
-    desired,
-    live,
-    is_healed
-});
-form!(InstallFramework {
-    key,
-    component,
-    description,
-    namespaces,
-    limits,
-    config,
-    is_built_in,
-    ceiling,
-    generation,
-});
-form!(FailFramework {
-    key,
-    component,
-    reason,
-    cause,
-    is_built_in,
-    generation
 });
 
 /// Uses the same tags as the standalone commands.
@@ -156,11 +92,6 @@ form!(ProxyReport {
     problems,
     repairs
 });
-form!(RecordProxy {
-    agent,
-    incarnation,
-    report
-});
 form!(NodeHealth {
     reported,
     probes,
@@ -185,13 +116,6 @@ form!(ProbeReport {
     failed_ports
 });
 form!(NetworkFault { condition, tasks });
-form!(RecordNodeHealth {
-    agent,
-    incarnation,
-    conditions,
-    probes
-});
-form!(SetNetworkFault { agent, fault });
 form!(Claim {
     workload,
     template,
@@ -209,26 +133,8 @@ form!(Drain {
     at,
     deadline
 });
-form!(DrainAgent { agent, reason as Name, deadline });
 form!(Cordon { by, reason as Name, at });
-form!(CordonAgent { agent, reason as Name });
-form!(ResumeAgent { agent });
-form!(DeclareGone { agent });
-form!(SetLossLimit { percent });
 
-impl Form for ResetLossLimit {
-    fn put(&self, _: &mut Writer) {}
-    fn take(_: &mut Reader<'_>) -> Result<Self, CodecError> {
-        Ok(Self {})
-    }
-}
-
-form!(FinishRestore { object });
-form!(ProcessAgentDeadlines { agents });
-form!(HealTasks { tasks });
-form!(Preempt { seat, key, agents });
-form!(MoveTasks { tasks });
-form!(EnforceQuota { namespace });
 numbers!(AgentState, "state of an agent" { 0 = Ready, 1 = Unreachable, 2 = Gone });
 numbers!(SessionEnd, "end of a session" {
     0 = UnknownAgent, 1 = OtherDirectory, 2 = OtherCluster, 3 = Superseded, 4 = Replaced,

@@ -9,12 +9,8 @@ use kelson_model::lifecycle::{Condition, Dependency, Hook, Ignored, MovedFrom};
 use kelson_model::object::{
     DesiredObject, DriftPolicy, Health, Lifecycle, Origin, PrunePolicy, RolloutState, Sync,
 };
-use kelson_model::request::RestartWorkload;
 
-use super::error::CodecError;
-use super::reader::Reader;
-use super::schema::{FieldCodec, Form, NewestFirst};
-use super::writer::Writer;
+use crate::encoding::{CodecError, FieldCodec, Form, NewestFirst, Reader, Writer};
 use crate::object::{Generation, Object, Quarantine, Restart, Status};
 
 form!(Origin { file as Name, line, column });
@@ -79,7 +75,6 @@ form!(Generation {
     has_failed since 5
 });
 form!(Restart { count, spec });
-form!(RestartWorkload { object });
 
 /// The newest generation usually equals the active specification, so it comes first and can repeat
 /// it by reference.

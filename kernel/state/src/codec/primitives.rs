@@ -18,10 +18,7 @@ use kelson_model::time::{ClusterTime, WallTime};
 use kelson_scheduler_api::SeatId;
 use serde_json::Value;
 
-use super::error::CodecError;
-use super::reader::Reader;
-use super::schema::Form;
-use super::writer::Writer;
+use crate::encoding::{CodecError, Form, Reader, Writer};
 
 macro_rules! wrapped {
     ($($type:ident)*) => {

@@ -1,8 +1,5 @@
-//! Encodings of framework upgrades and of skipped or isolated workloads.
+//! Encodings of probations and isolated workloads.
 
-use kelson_model::request::SkipWorkload;
-
-use crate::command::{EndProbation, IsolateWorkload, UpgradeFramework};
 use crate::record::{DryRun, Isolation, Probation, SeatPrediction, WorkloadFailure};
 
 form!(Probation {
@@ -16,23 +13,6 @@ form!(SeatPrediction {
     namespace,
     stops,
     previous_fails
-});
-form!(UpgradeFramework {
-    install,
-    replaces,
-    dry_run,
-    probation
-});
-form!(EndProbation {
-    key,
-    since,
-    failure
-});
-form!(SkipWorkload { object, skips });
-form!(IsolateWorkload {
-    seat,
-    workload,
-    failure
 });
 form!(WorkloadFailure {
     generation,

@@ -8,11 +8,8 @@ use kelson_scheduler_api::{
     WorkloadRow,
 };
 
-use super::error::CodecError;
-use super::reader::Reader;
 use super::recording::{RecordedDemand, RecordedTurn};
-use super::schema::{Columns, FieldCodec, Form};
-use super::writer::Writer;
+use crate::encoding::{CodecError, Columns, FieldCodec, Form, Reader, Writer};
 
 /// The cluster version whose encodings recordings use. They do not store it, so it never rises.
 const ENCODING_VERSION: u32 = 3;

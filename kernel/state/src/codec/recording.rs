@@ -17,9 +17,8 @@ use kelson_scheduler_api::{
 };
 use parking_lot::Mutex;
 
-use super::error::CodecError;
 use super::recorded_turn::{decode_value, encode_value};
-use super::schema::Form;
+use crate::encoding::{CodecError, Form};
 
 /// The first line of a recording. It names the format, which is independent of Kelson's version.
 const HEADER: &str = "kelson turns 0.1.0\n";

@@ -1,10 +1,7 @@
 //! Encodes replies: the format byte 2, a version, and the entry's result.
 
-use super::error::CodecError;
-use super::reader::Reader;
-use super::schema::Form;
 use super::version::{FORMAT_BYTE, Since, level_of, newest, take_format_byte};
-use super::writer::Writer;
+use crate::encoding::{CodecError, Form, Reader, Writer};
 use crate::reply::Reply;
 
 /// The cluster version that introduced each reply version, starting with version 1.

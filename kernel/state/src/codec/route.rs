@@ -1,6 +1,5 @@
-//! Encodings of Route statuses and ACME records.
+//! Encodings of ACME records.
 
-use crate::command::{RecordAcme, RecordRouteStatuses};
 use crate::record::{AcmeRecord, IssuedCertificate, OrderFailure};
 
 form!(AcmeRecord {
@@ -23,5 +22,3 @@ form!(IssuedCertificate {
     not_before,
     not_after
 });
-form!(RecordAcme { owner, record });
-form!(RecordRouteStatuses { statuses });

@@ -4,14 +4,10 @@ use core::net::Ipv4Addr;
 
 use kelson_model::address_range::AddressRange;
 use kelson_model::discovery::ScopedName;
-use kelson_model::request::SetVirtualIpRange;
 use kelson_model::roles::Election;
 use kelson_model::task_network::{Block, Encryption, NetworkSettings};
 
-use super::error::CodecError;
-use super::reader::Reader;
-use super::schema::Form;
-use super::writer::Writer;
+use crate::encoding::{CodecError, Form, Reader, Writer};
 use crate::record::{AddressPool, BlockLease, ServiceRecord, SubsetRecord, TaskNetwork};
 
 form!(ScopedName { namespace, name });
@@ -35,7 +31,6 @@ form!(Election {
     followers
 });
 form!(AddressPool { range, next });
-form!(SetVirtualIpRange { range });
 form!(TaskNetwork {
     settings,
     id,

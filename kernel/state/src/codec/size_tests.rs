@@ -19,9 +19,8 @@ use kelson_scheduler_api::{
     CallAnswer, Demand, GangSpec, Op, Operation, Placement, SeatId, StateWrite,
 };
 
-use super::command::command_form;
 use super::entry::encode_entry;
-use crate::command::{Command, CommitTurn, RecordStatuses};
+use crate::command::{Command, CommitTurn, RecordStatuses, command_form};
 use crate::entry::Entry;
 
 /// The longest namespace that there can be.

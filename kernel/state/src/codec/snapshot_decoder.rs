@@ -1,8 +1,7 @@
 //! Rebuilds a state from the chunks of a snapshot.
 
-use super::error::CodecError;
-use super::reader::Reader;
 use super::table::{Chunk, Table};
+use crate::encoding::{CodecError, Reader};
 use crate::state::{State, StateBuilder};
 
 /// A state that is being read, chunk by chunk.

@@ -1,9 +1,8 @@
 //! Divides the rows of each table into the chunks of a snapshot.
 
-use super::error::CodecError;
 use super::table::{CHUNK_BYTES, Chunk, MAX_ROW_BYTES, Row, Rows, TABLES, Table};
 use super::version::newest;
-use super::writer::Writer;
+use crate::encoding::{CodecError, Writer};
 use crate::state::State;
 
 /// Lazily encodes a state into chunks, using the encodings of its cluster version.

@@ -1,44 +1,19 @@
-//! Encodings of sources, their commands and their history.
+//! Encodings of sources and their history.
 
 use kelson_model::alert::{Alert, AlertSeverity};
 use kelson_model::history::{Change, Happening, Operation, Outcome};
 use kelson_model::outlook::{Outlook, RollbackCause, RolledBack, WaitingRevision};
-use kelson_model::overrides::{Automatic, Order, Override, SetOverride};
-use kelson_model::request::{
-    Accept, AskFetch, Confirm, DeclareSource, DriftReportUpdate, RecordFate, Refusal, RemoveObject,
-    SetField, SetNamespace, SourceReport, Stage, StopTask, Unfinished,
-};
+use kelson_model::overrides::{Automatic, Order, Override};
+use kelson_model::request::{Refusal, Unfinished};
 use kelson_model::soak::{ChangeSet, ObjectChange, ObjectContent, Soak, SoakClock, Version};
 use kelson_model::source::{
     Baselines, Fault, Held, HeldDeletion, Kept, Pruned, Related, Release, Replacement,
     RevisionHealth, SourceRecord,
 };
 
-use super::error::CodecError;
-use super::reader::Reader;
-use super::schema::Form;
-use super::writer::Writer;
-use crate::command::{AlertTransition, RecordAlerts, RecordNotified};
+use crate::encoding::{CodecError, Form, Reader, Writer};
 
-form!(Stage { source as Name, revision, part, objects, prune });
-form!(Accept {
-    source as Name, revision, previous, parts, prune, objects, going, released, hands,
-    consent since 2, transfers since 2, unfinished since 5,
-});
 form!(Unfinished { revisions, widened });
-form!(SourceReport {
-    source as Name, branch as Name, observed, sync, held, holds, errors, prune_window, kept,
-    waiting_more, observed_by as Name, applied_by as Name, outlook since 5,
-});
-form!(DriftReportUpdate { source as Name, items, is_delta });
-form!(SetField {
-    object,
-    path,
-    value
-});
-form!(StopTask { task });
-form!(Confirm { source as Name, revision, hold });
-form!(SetNamespace { namespace, weight });
 form!(Refusal { code, message as Unhashed, hint as Unhashed });
 
 form!(Fault {
@@ -125,20 +100,9 @@ form!(RevisionHealth {
     settled
 });
 form!(Override { order, by, reason, at, lasts, by_team since 4 });
-form!(SetOverride {
-    source as Name, order, lifts, reason, lasts, soak, by_team since 4, seen since 5,
-    anyway since 5, automatic since 5,
-});
 numbers!(Automatic, "automatic promotion" { 0 = Version, 1 = Revision });
-form!(RecordFate { source as Name, revision, health, message, object since 5 });
-form!(AskFetch { source as Name });
-form!(RecordNotified { number });
-form!(RecordAlerts { transitions });
-form!(AlertTransition { object, severity, reason as Name, message });
 form!(Alert { object, severity, reason as Name, since, source as Name });
 numbers!(AlertSeverity, "severity of an alert" { 0 = Warning, 1 = Critical });
-form!(DeclareSource { object });
-form!(RemoveObject { object });
 form!(Happening {
     number, index, at, by, source as Name, revision, outcome, message as Unhashed, changes, more,
     plan, alert since 4,

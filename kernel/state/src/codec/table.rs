@@ -13,11 +13,8 @@ use kelson_model::history::Happening;
 use kelson_model::source::SourceRecord;
 use kelson_scheduler_api::SeatId;
 
-use super::error::CodecError;
-use super::reader::Reader;
-use super::schema::Form;
 use super::version::{Since, level_of};
-use super::writer::Writer;
+use crate::encoding::{CodecError, Form, Reader, Writer};
 use crate::object::Object;
 use crate::record::{
     Agent, AuditRecord, Framework, MemberRecord, Provider, Seat, Staged, Task, TokenRecord,

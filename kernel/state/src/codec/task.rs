@@ -6,11 +6,8 @@ use kelson_model::task::{CheckState, Exit, ExitCause, StopReason, TaskState, Tas
 use kelson_scheduler_api::{CallAnswer, Message};
 
 use super::columns::{put_columns, take_columns};
-use super::error::CodecError;
-use super::reader::Reader;
-use super::schema::{Form, Numbered};
-use super::writer::Writer;
-use crate::command::{CallFramework, RecordStatuses, RecordTaskMessages};
+use crate::command::RecordStatuses;
+use crate::encoding::{CodecError, Form, Numbered, Reader, Writer};
 use crate::record::{
     Call, Client, NamespaceRecord, Seat, Staged, StopOrder, Task, TaskMailbox, TaskMessageUpdate,
 };
@@ -34,18 +31,12 @@ form!(Seat {
 });
 form!(Call { verb as Name, arguments, by, since, answer });
 form!(CallAnswer { is_done, text });
-form!(CallFramework { framework as Name, namespace, verb as Name, arguments });
 form!(Message { task, number, body });
 form!(TaskMailbox {
     last_received,
     last_sent,
     waiting,
     sent_at
-});
-form!(RecordTaskMessages {
-    agent,
-    incarnation,
-    tasks
 });
 form!(TaskMessageUpdate {
     task,

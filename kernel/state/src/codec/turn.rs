@@ -14,11 +14,8 @@ use kelson_scheduler_api::{
 };
 
 use super::columns::{narrow, put_columns, take_columns};
-use super::error::CodecError;
-use super::reader::Reader;
-use super::schema::{Columns, FieldCodec, Form, Name, Numbered};
-use super::writer::Writer;
 use crate::command::CommitTurn;
+use crate::encoding::{CodecError, Columns, FieldCodec, Form, Name, Numbered, Reader, Writer};
 
 form!(CommitTurn {
     seat, turn_no, component, cursor, common_cursor, operations as Columns, writes as Columns,

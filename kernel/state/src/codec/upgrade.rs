@@ -1,21 +1,13 @@
 //! Encodings of cluster upgrades and their status.
 
-use kelson_model::cluster::{
-    ClusterChange, Program, ProgramName, ProgramNews, SignedProgram, UpgradeNode,
-};
+use kelson_model::cluster::{Program, ProgramName, ProgramNews, SignedProgram, UpgradeNode};
 
-use super::error::CodecError;
-use super::reader::Reader;
-use super::schema::Form;
-use super::writer::Writer;
-use crate::command::ChangeUpgrade;
+use crate::encoding::{CodecError, Form, Reader, Writer};
 use crate::record::upgrade::{
     ActiveUpgrade, ClusterBinaries, NodeUpgrade, NodeUpgradeStep, Settled, Upgrade,
     UpgradeCondition, UpgradePhase,
 };
-use crate::upgrade::AdvanceUpgrade;
 
-form!(AdvanceUpgrade { leader, present });
 form!(ProgramName { version as Name, digest });
 form!(SignedProgram {
     name,
@@ -109,34 +101,14 @@ impl Form for ProgramNews {
     }
 }
 
-impl Form for ChangeUpgrade {
-    fn put(&self, to: &mut Writer) {
-        match self {
-            Self::Requested(ClusterChange::Upload(program)) => (0_u8, program.clone()).put(to),
-            Self::Requested(ClusterChange::Retry) => to.number(1),
-            Self::Reported(node, report) => (2_u8, (*node, report.clone())).put(to),
-            Self::Halt(why) => (3_u8, why.clone()).put(to),
-            Self::AdvanceWithoutRestart(sight) => (4_u8, sight.clone()).put(to),
-        }
-    }
-    fn take(from: &mut Reader<'_>) -> Result<Self, CodecError> {
-        match from.number()? {
-            0 => Ok(Self::Requested(ClusterChange::Upload(Form::take(from)?))),
-            1 => Ok(Self::Requested(ClusterChange::Retry)),
-            2 => Ok(Self::Reported(Form::take(from)?, Form::take(from)?)),
-            3 => Form::take(from).map(Self::Halt),
-            4 => Form::take(from).map(Self::AdvanceWithoutRestart),
-            number => unknown("change of an upgrade", number),
-        }
-    }
-}
-
 #[cfg(test)]
 mod tests {
     #![expect(clippy::unwrap_used, reason = "tests")]
     use kelson_model::id::MemberId;
 
     use super::*;
+    use crate::command::ChangeUpgrade;
+    use crate::upgrade::AdvanceUpgrade;
 
     fn assert_golden<T: Form + PartialEq + std::fmt::Debug>(value: &T, golden: &[u8]) {
         let mut writer = Writer::new(2);

@@ -1,7 +1,6 @@
 //! Maps encoding versions to the cluster versions that introduced them.
 
-use super::error::CodecError;
-use super::reader::Reader;
+use crate::encoding::{CodecError, Reader};
 
 /// The first byte of an entry or reply. Format 1 began with 8, so a binary that supports only that
 /// format rejects this one.

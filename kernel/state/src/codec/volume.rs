@@ -1,9 +1,7 @@
-//! Encodings of volumes and their commands.
+//! Encodings of volumes.
 
-use kelson_model::request::DeleteVolume;
 use kelson_model::volume::{VolumeLabel, VolumeRole, VolumeState};
 
-use crate::command::RecordVolumes;
 use crate::record::Volume;
 
 numbers!(VolumeState, "state of a volume" { 0 = Creating, 1 = Ready, 2 = Missing, 3 = Going });
@@ -14,10 +12,3 @@ form!(Volume {
     ports as Name since 4, role since 4, hold as Unhashed since 4, is_enforced since 4,
 });
 form!(VolumeLabel { id, object, slot, name as Name, size, is_enforced since 4 });
-form!(DeleteVolume { volume, owned });
-form!(RecordVolumes {
-    agent,
-    incarnation,
-    found,
-    missing
-});

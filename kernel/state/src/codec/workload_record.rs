@@ -1,7 +1,7 @@
 //! Encodings of workload records and rollbacks.
 
 use kelson_model::release::CommitRef;
-use kelson_model::rollback::{RollbackStatus, UndoRollout};
+use kelson_model::rollback::RollbackStatus;
 use kelson_model::workload_record::{FailureCause, GenerationCause, GenerationInfo, TaskFailure};
 
 use crate::object::Rollback;
@@ -41,12 +41,4 @@ form!(RollbackStatus {
     by,
     at,
     reason
-});
-form!(UndoRollout {
-    object,
-    generation,
-    to,
-    reason,
-    release since 5,
-    anyway since 5
 });

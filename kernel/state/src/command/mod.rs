@@ -1,11 +1,17 @@
-//! Commands: every change to the state, one file each, grouped by topic. `dispatch.rs` dispatches
-//! them.
+//! Commands: every change to the state, grouped by topic.
+//!
+//! A command has a row in `registry.rs`, and a file with its handler, the encoding of its fields
+//! and, if clients request it, its role and audit target.
+
+#[macro_use]
+mod dispatch;
 
 mod access;
 mod agents;
 mod cluster;
-mod dispatch;
 mod frameworks;
+mod proposer;
+mod registry;
 mod routes;
 mod sources;
 mod storage;
@@ -14,9 +20,10 @@ mod tasks;
 pub use self::access::*;
 pub use self::agents::*;
 pub use self::cluster::*;
-pub use self::dispatch::Command;
-pub(crate) use self::dispatch::{leader_commands, member_commands};
+pub use self::dispatch::CommandEncoding;
 pub use self::frameworks::*;
+pub(crate) use self::proposer::{ClientCommand, Proposer};
+pub use self::registry::{COMMANDS, Command, command_form};
 pub use self::routes::*;
 pub use self::sources::*;
 pub use self::storage::*;

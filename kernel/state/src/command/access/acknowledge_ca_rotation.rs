@@ -18,6 +18,8 @@ pub struct AcknowledgeCaRotation {
     pub since: Index,
 }
 
+form!(AcknowledgeCaRotation { node, since });
+
 pub(crate) fn apply(
     state: &mut State,
     context: &Context,

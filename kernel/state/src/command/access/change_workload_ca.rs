@@ -6,9 +6,12 @@
 use std::sync::Arc;
 
 use imbl::OrdSet;
+use kelson_model::access::Role;
 use kelson_model::id::{AgentId, Index};
 use kelson_model::quantity::Millis;
 
+use crate::access_scope::AccessScope;
+use crate::command::ClientCommand;
 use crate::context::Context;
 use crate::record::{SealedCa, WorkloadCa};
 use crate::reply::Reply;
@@ -33,6 +36,24 @@ impl ChangeWorkloadCa {
     /// Whether an administrator asks for it. Members propose the others.
     pub(crate) fn is_requested(&self) -> bool {
         matches!(self, Self::Rotate(..))
+    }
+}
+
+variants!(ChangeWorkloadCa, "change of the workload CA" {
+    0 = Create(ca), 1 = Rotate(ca, overlap), 2 = Acknowledge(agent, phase), 3 = Advance(phase),
+    4 = Reseal(ca),
+});
+
+impl ClientCommand for ChangeWorkloadCa {
+    fn required_role(&self, _: &State) -> (Role, AccessScope) {
+        match self.is_requested() {
+            true => (Role::Admin, AccessScope::ClusterWide),
+            false => (Role::Member, AccessScope::ClusterWide),
+        }
+    }
+
+    fn audit_target(&self) -> Option<String> {
+        self.is_requested().then(|| "rotate".to_owned())
     }
 }
 

@@ -7,6 +7,9 @@ use kelson_model::object::Namespace;
 use kelson_model::quantity::Millis;
 use kelson_model::request::Refusal;
 
+use super::audit_target::in_namespace;
+use crate::access_scope::AccessScope;
+use crate::command::ClientCommand;
 use crate::context::Context;
 use crate::record::{MAX_TOKENS, TokenRecord};
 use crate::reply::{Reply, refusal};
@@ -38,6 +41,28 @@ pub struct CreateToken {
     pub ttl: Millis,
     /// How many nodes may join with it. It is 0 for a user token, whose uses are unlimited.
     pub uses: u32,
+}
+
+form!(CreateToken {
+    role,
+    namespace,
+    name,
+    hash,
+    ttl,
+    uses
+});
+
+impl ClientCommand for CreateToken {
+    fn required_role(&self, _: &State) -> (Role, AccessScope) {
+        // A namespace's administrator manages access to it.
+        let scope = AccessScope::for_namespace(self.namespace.as_ref());
+        (Role::Admin, scope)
+    }
+
+    fn audit_target(&self) -> Option<String> {
+        let place = in_namespace(self.namespace.as_ref());
+        Some(format!("{} {}{place}", self.role, self.name))
+    }
 }
 
 pub(crate) fn apply(

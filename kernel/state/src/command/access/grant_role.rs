@@ -6,6 +6,9 @@ use kelson_model::id::{AgentId, MemberId};
 use kelson_model::object::Namespace;
 use kelson_model::request::Refusal;
 
+use super::audit_target::in_namespace;
+use crate::access_scope::AccessScope;
+use crate::command::ClientCommand;
 use crate::context::Context;
 use crate::record::{Grant, GrantKey, MAX_GRANTS};
 use crate::reply::{Reply, refusal};
@@ -20,6 +23,25 @@ pub struct GrantRole {
     pub role: Role,
     /// Applies in this namespace and its descendants; `None` means cluster-wide.
     pub namespace: Option<Namespace>,
+}
+
+form!(GrantRole {
+    who,
+    role,
+    namespace
+});
+
+impl ClientCommand for GrantRole {
+    fn required_role(&self, _: &State) -> (Role, AccessScope) {
+        // A namespace's administrator manages access to it.
+        let scope = AccessScope::for_namespace(self.namespace.as_ref());
+        (Role::Admin, scope)
+    }
+
+    fn audit_target(&self) -> Option<String> {
+        let place = in_namespace(self.namespace.as_ref());
+        Some(format!("{} {}{place}", self.who, self.role))
+    }
 }
 
 pub(crate) fn apply(

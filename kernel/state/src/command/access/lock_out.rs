@@ -1,11 +1,13 @@
 //! Denies a subject all access, regardless of its credentials.
 
-use kelson_model::access::Subject;
+use kelson_model::access::{Role, Subject};
 use kelson_model::code::Code;
 use kelson_model::id::MemberId;
 use kelson_model::request::Refusal;
 use kelson_model::time::WallTime;
 
+use crate::access_scope::AccessScope;
+use crate::command::ClientCommand;
 use crate::context::Context;
 use crate::record::{LOCKOUT_DURATION, Lockout, MAX_LOCKOUTS};
 use crate::reply::{Reply, refusal};
@@ -16,6 +18,18 @@ use crate::state::State;
 pub struct LockOut {
     /// The subject to lock out.
     pub who: Subject,
+}
+
+form!(LockOut { who });
+
+impl ClientCommand for LockOut {
+    fn required_role(&self, _: &State) -> (Role, AccessScope) {
+        (Role::Admin, AccessScope::ClusterWide)
+    }
+
+    fn audit_target(&self) -> Option<String> {
+        Some(self.who.to_string())
+    }
 }
 
 pub(crate) fn apply(

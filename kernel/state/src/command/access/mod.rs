@@ -1,6 +1,7 @@
 //! Commands for tokens, roles, lockouts, identity providers, CAs and the audit log.
 
 pub(super) mod acknowledge_ca_rotation;
+mod audit_target;
 pub(super) mod change_workload_ca;
 pub(super) mod create_token;
 pub(super) mod grant_role;

@@ -1,7 +1,12 @@
 //! RecordTaskAccess: audits an exec or a port-forward before it starts, and changes nothing else.
 
+use kelson_model::access::Role;
 use kelson_model::id::TaskId;
 use kelson_model::object::ObjectKey;
+
+use crate::access_scope::AccessScope;
+use crate::command::ClientCommand;
+use crate::state::State;
 
 /// Records that a user enters a task.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -32,5 +37,26 @@ impl TaskTool {
             Self::Exec => "exec",
             Self::PortForward => "portForward",
         }
+    }
+}
+
+form!(RecordTaskAccess {
+    task,
+    object,
+    tool,
+    target
+});
+numbers!(TaskTool, "task tool" { 0 = Exec, 1 = PortForward });
+
+impl ClientCommand for RecordTaskAccess {
+    fn required_role(&self, _: &State) -> (Role, AccessScope) {
+        (Role::Operator, AccessScope::for_object(&self.object))
+    }
+
+    fn audit_target(&self) -> Option<String> {
+        Some(format!(
+            "{} of {}: {:?}",
+            self.task, self.object, self.target
+        ))
     }
 }

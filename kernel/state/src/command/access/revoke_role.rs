@@ -1,10 +1,13 @@
 //! Revokes role grants.
 
-use kelson_model::access::Subject;
+use kelson_model::access::{Role, Subject};
 use kelson_model::code::Code;
 use kelson_model::object::Namespace;
 use kelson_model::request::Refusal;
 
+use super::audit_target::in_namespace;
+use crate::access_scope::AccessScope;
+use crate::command::ClientCommand;
 use crate::context::Context;
 use crate::record::GrantKey;
 use crate::reply::{Reply, refusal};
@@ -17,6 +20,20 @@ pub struct RevokeRole {
     pub who: Subject,
     /// The grant's namespace; `None` revokes all of the subject's grants.
     pub namespace: Option<Namespace>,
+}
+
+form!(RevokeRole { who, namespace });
+
+impl ClientCommand for RevokeRole {
+    fn required_role(&self, _: &State) -> (Role, AccessScope) {
+        let scope = AccessScope::for_namespace(self.namespace.as_ref());
+        (Role::Admin, scope)
+    }
+
+    fn audit_target(&self) -> Option<String> {
+        let place = in_namespace(self.namespace.as_ref());
+        Some(format!("{}{place}", self.who))
+    }
 }
 
 pub(crate) fn apply(

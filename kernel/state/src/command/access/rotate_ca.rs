@@ -5,11 +5,15 @@
 //! all nodes have acknowledged the previous one, so they always trust each other. Agents can be
 //! skipped, members cannot.
 
+use kelson_model::access::Role;
 use kelson_model::code::Code;
 use kelson_model::request::Refusal;
 use kelson_model::text;
 
+use crate::access_scope::AccessScope;
+use crate::command::ClientCommand;
 use crate::context::Context;
+use crate::encoding::{CodecError, Form, Reader, Writer};
 use crate::record::TrustedCas;
 use crate::reply::{Reply, refusal};
 use crate::state::State;
@@ -38,6 +42,68 @@ pub enum RotateCa {
         /// Do not wait for agents.
         skip_agents: bool,
     },
+}
+
+impl Form for RotateCa {
+    fn put(&self, to: &mut Writer) {
+        match self {
+            Self::Begin {
+                current: present,
+                next,
+            } => {
+                to.number(0);
+                present.put(to);
+                next.put(to);
+            }
+            Self::Switch {
+                skip_agents: anyway,
+            } => {
+                to.number(1);
+                anyway.put(to);
+            }
+            Self::Drop {
+                skip_agents: anyway,
+            } => {
+                to.number(2);
+                anyway.put(to);
+            }
+        }
+    }
+    fn take(from: &mut Reader<'_>) -> Result<Self, CodecError> {
+        Ok(match from.number()? {
+            0 => Self::Begin {
+                current: Form::take(from)?,
+                next: Form::take(from)?,
+            },
+            1 => Self::Switch {
+                skip_agents: Form::take(from)?,
+            },
+            2 => Self::Drop {
+                skip_agents: Form::take(from)?,
+            },
+            number => {
+                return Err(CodecError::Unknown {
+                    what: "step from one CA to the next",
+                    number,
+                });
+            }
+        })
+    }
+}
+
+impl ClientCommand for RotateCa {
+    fn required_role(&self, _: &State) -> (Role, AccessScope) {
+        (Role::Admin, AccessScope::ClusterWide)
+    }
+
+    fn audit_target(&self) -> Option<String> {
+        let step = match self {
+            Self::Begin { .. } => "a new CA is believed",
+            Self::Switch { .. } => "the new CA certifies",
+            Self::Drop { .. } => "the old CA is dropped",
+        };
+        Some(step.to_owned())
+    }
 }
 
 fn refuse(message: impl Into<String>, hint: &str) -> Refusal {

@@ -1,8 +1,11 @@
 //! Configures the identity provider whose tokens authenticate users.
 
+use kelson_model::access::Role;
 use kelson_model::code::Code;
 use kelson_model::request::Refusal;
 
+use crate::access_scope::AccessScope;
+use crate::command::ClientCommand;
 use crate::context::Context;
 use crate::record::{KeySource, Provider};
 use crate::reply::{Reply, refusal};
@@ -18,6 +21,19 @@ const MAX_KEYS_BYTES: usize = 64 << 10;
 pub struct SetProvider {
     /// The provider; `None` removes it.
     pub provider: Option<Provider>,
+}
+
+form!(SetProvider { provider });
+
+impl ClientCommand for SetProvider {
+    fn required_role(&self, _: &State) -> (Role, AccessScope) {
+        (Role::Admin, AccessScope::ClusterWide)
+    }
+
+    fn audit_target(&self) -> Option<String> {
+        let issuer = self.provider.as_ref().map(|it| it.issuer.as_str());
+        Some(issuer.unwrap_or("none").to_owned())
+    }
 }
 
 pub(crate) fn apply(

@@ -1,9 +1,11 @@
 //! Lifts a lockout. The subject regains its previous access.
 
-use kelson_model::access::Subject;
+use kelson_model::access::{Role, Subject};
 use kelson_model::code::Code;
 use kelson_model::request::Refusal;
 
+use crate::access_scope::AccessScope;
+use crate::command::ClientCommand;
 use crate::context::Context;
 use crate::reply::{Reply, refusal};
 use crate::state::State;
@@ -13,6 +15,18 @@ use crate::state::State;
 pub struct Unlock {
     /// The subject to unlock.
     pub who: Subject,
+}
+
+form!(Unlock { who });
+
+impl ClientCommand for Unlock {
+    fn required_role(&self, _: &State) -> (Role, AccessScope) {
+        (Role::Admin, AccessScope::ClusterWide)
+    }
+
+    fn audit_target(&self) -> Option<String> {
+        Some(self.who.to_string())
+    }
 }
 
 pub(crate) fn apply(

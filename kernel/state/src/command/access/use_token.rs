@@ -75,6 +75,13 @@ impl UseToken {
     }
 }
 
+form!(UseToken {
+    token,
+    hash,
+    key,
+    joining
+});
+
 pub(crate) fn apply(
     state: &mut State,
     context: &Context,

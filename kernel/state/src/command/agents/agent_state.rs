@@ -32,6 +32,14 @@ pub struct SetAgentState {
     pub is_leaving: bool,
 }
 
+form!(SetAgentState {
+    agent,
+    incarnation,
+    session,
+    state,
+    is_leaving
+});
+
 pub(crate) fn apply(state: &mut State, context: &Context, command: &SetAgentState) -> Reply {
     let Some(agent) = state.agents.get(&command.agent).cloned() else {
         return unknown_agent(command.agent);

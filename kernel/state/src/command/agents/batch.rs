@@ -4,7 +4,7 @@ use super::agent_state::SetAgentState;
 use super::record_agent_drift::RecordAgentDrift;
 use super::register_agent::RegisterAgent;
 use super::{agent_state, record_agent_drift, register_agent};
-use crate::command::dispatch::Command;
+use crate::command::Command;
 use crate::command::tasks::record_statuses;
 use crate::command::tasks::record_statuses::RecordStatuses;
 use crate::context::Context;
@@ -42,6 +42,8 @@ impl From<AgentCommand> for Command {
         }
     }
 }
+
+form!(AgentBatch { commands });
 
 /// Applies each command as if it had its own entry, and returns one reply for each.
 pub(crate) fn apply(state: &mut State, context: &Context, command: &AgentBatch) -> Reply {

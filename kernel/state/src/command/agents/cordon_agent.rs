@@ -2,14 +2,29 @@
 
 use std::sync::Arc;
 
+use kelson_model::access::Role;
 use kelson_model::request::{CordonAgent, Refusal};
 use kelson_model::text;
 
 use super::declare_gone::require_agent;
+use crate::access_scope::AccessScope;
+use crate::command::ClientCommand;
 use crate::context::Context;
 use crate::record::{Agent, Cordon};
 use crate::reply::Reply;
 use crate::state::State;
+
+form!(CordonAgent { agent, reason as Name });
+
+impl ClientCommand for CordonAgent {
+    fn required_role(&self, _: &State) -> (Role, AccessScope) {
+        (Role::Operator, AccessScope::ClusterWide)
+    }
+
+    fn audit_target(&self) -> Option<String> {
+        Some(self.agent.to_string())
+    }
+}
 
 pub(crate) fn apply(
     state: &mut State,

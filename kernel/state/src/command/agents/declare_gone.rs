@@ -4,6 +4,7 @@
 use std::sync::Arc;
 
 use imbl::OrdMap;
+use kelson_model::access::Role;
 use kelson_model::agent::AgentState;
 use kelson_model::code::Code;
 use kelson_model::feature::Feature;
@@ -12,11 +13,25 @@ use kelson_model::request::{DeclareGone, Refusal};
 use kelson_model::text::pluralize;
 use kelson_model::time::WallTime;
 
+use crate::access_scope::AccessScope;
+use crate::command::ClientCommand;
 use crate::context::Context;
 use crate::lifecycle::{live_on, mark_lost, move_reservations};
 use crate::record::Agent;
 use crate::reply::{Reply, refusal};
 use crate::state::State;
+
+form!(DeclareGone { agent });
+
+impl ClientCommand for DeclareGone {
+    fn required_role(&self, _: &State) -> (Role, AccessScope) {
+        (Role::Operator, AccessScope::ClusterWide)
+    }
+
+    fn audit_target(&self) -> Option<String> {
+        Some(self.agent.to_string())
+    }
+}
 
 pub(crate) fn apply(
     state: &mut State,

@@ -3,15 +3,41 @@
 
 use std::sync::Arc;
 
+use kelson_model::access::Role;
 use kelson_model::request::{DrainAgent, Refusal, ResumeAgent};
 use kelson_model::text;
 
 use super::declare_gone::require_agent;
+use crate::access_scope::AccessScope;
+use crate::command::ClientCommand;
 use crate::context::Context;
 use crate::lifecycle::fill_reservations;
 use crate::record::{Agent, Drain};
 use crate::reply::Reply;
 use crate::state::State;
+
+form!(DrainAgent { agent, reason as Name, deadline });
+form!(ResumeAgent { agent });
+
+impl ClientCommand for DrainAgent {
+    fn required_role(&self, _: &State) -> (Role, AccessScope) {
+        (Role::Operator, AccessScope::ClusterWide)
+    }
+
+    fn audit_target(&self) -> Option<String> {
+        Some(self.agent.to_string())
+    }
+}
+
+impl ClientCommand for ResumeAgent {
+    fn required_role(&self, _: &State) -> (Role, AccessScope) {
+        (Role::Operator, AccessScope::ClusterWide)
+    }
+
+    fn audit_target(&self) -> Option<String> {
+        Some(self.agent.to_string())
+    }
+}
 
 pub(crate) fn apply(
     state: &mut State,

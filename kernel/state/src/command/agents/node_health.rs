@@ -47,6 +47,14 @@ pub struct SetNetworkFault {
     pub fault: Option<NetworkFault>,
 }
 
+form!(RecordNodeHealth {
+    agent,
+    incarnation,
+    conditions,
+    probes
+});
+form!(SetNetworkFault { agent, fault });
+
 pub(crate) fn record(state: &mut State, context: &Context, command: &RecordNodeHealth) -> Reply {
     if let Some(over) = reject_stale_incarnation(state, command.agent, command.incarnation) {
         return over;

@@ -27,6 +27,9 @@ impl ProcessAgentDeadlines {
     pub const MAX_AGENTS: usize = 64;
 }
 
+form!(ProcessAgentDeadlines { agents });
+form!(HealTasks { tasks });
+
 pub(crate) fn apply(
     state: &mut State,
     context: &Context,

@@ -33,6 +33,16 @@ pub struct RecordAgentDrift {
     pub is_healed: bool,
 }
 
+form!(RecordAgentDrift {
+    agent,
+    incarnation,
+    task,
+    field,
+    desired,
+    live,
+    is_healed
+});
+
 pub(crate) fn apply(state: &mut State, context: &Context, command: &RecordAgentDrift) -> Reply {
     if let Some(over) = reject_stale_incarnation(state, command.agent, command.incarnation) {
         return over;

@@ -22,6 +22,12 @@ pub struct RecordProxy {
     pub report: ProxyReport,
 }
 
+form!(RecordProxy {
+    agent,
+    incarnation,
+    report
+});
+
 pub(crate) fn apply(state: &mut State, context: &Context, command: &RecordProxy) -> Reply {
     let RecordProxy { agent, report, .. } = command;
     if let Some(over) = reject_stale_incarnation(state, *agent, command.incarnation) {

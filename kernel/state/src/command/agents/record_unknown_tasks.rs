@@ -28,6 +28,13 @@ pub struct RecordUnknownTasks {
     pub addresses: Vec<(TaskId, IpAddr)>,
 }
 
+form!(RecordUnknownTasks {
+    agent,
+    incarnation,
+    tasks,
+    addresses since 4,
+});
+
 pub(crate) fn apply(
     state: &mut State,
     context: &Context,

@@ -53,6 +53,14 @@ impl RegisterAgent {
     }
 }
 
+form!(RegisterAgent {
+    agent,
+    token,
+    incarnation,
+    description,
+    cluster
+});
+
 pub(crate) fn apply(state: &mut State, context: &Context, command: &RegisterAgent) -> Reply {
     if !command.cluster.is_empty() && command.cluster != state.cluster {
         let message = format!(

@@ -1,9 +1,12 @@
 //! Assigns an ID to a new member before it joins.
 
+use kelson_model::access::Role;
 use kelson_model::member::MemberDescription;
 use kelson_model::request::Refusal;
 
 use super::member;
+use crate::access_scope::AccessScope;
+use crate::command::ClientCommand;
 use crate::context::Context;
 use crate::reply::Reply;
 use crate::state::State;
@@ -13,6 +16,19 @@ use crate::state::State;
 pub struct AdmitMember {
     /// Its description, which has no version until it joins.
     pub description: MemberDescription,
+}
+
+form!(AdmitMember { description });
+
+impl ClientCommand for AdmitMember {
+    fn required_role(&self, _: &State) -> (Role, AccessScope) {
+        (Role::Admin, AccessScope::ClusterWide)
+    }
+
+    fn audit_target(&self) -> Option<String> {
+        let description = &self.description;
+        Some(format!("{} at {}", description.name, description.address))
+    }
 }
 
 pub(crate) fn apply(

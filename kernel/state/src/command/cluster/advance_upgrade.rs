@@ -4,11 +4,13 @@ use kelson_model::cluster::CLUSTER;
 
 use super::change_upgrade::ChangeUpgrade;
 use super::set_cluster_version::raise_version;
-use crate::command::dispatch::Command;
+use crate::command::Command;
 use crate::context::Context;
 use crate::reply::Reply;
 use crate::state::State;
 use crate::upgrade::{AdvanceUpgrade, UpgradePlan, plan_upgrade};
+
+form!(AdvanceUpgrade { leader, present });
 
 pub(crate) fn apply(state: &mut State, context: &Context, command: &AdvanceUpgrade) -> Reply {
     let plan = plan_upgrade(state, command, context.now);

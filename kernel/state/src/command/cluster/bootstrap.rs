@@ -15,6 +15,8 @@ pub struct BootstrapCluster {
     pub cluster: String,
 }
 
+form!(BootstrapCluster { cluster });
+
 pub(crate) fn apply(
     state: &mut State,
     context: &Context,

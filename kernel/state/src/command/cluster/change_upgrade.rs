@@ -1,5 +1,6 @@
 //! Records uploaded binaries, retries, halts and nodes' progress in a cluster upgrade.
 
+use kelson_model::access::Role;
 use kelson_model::cluster::{ClusterChange, Program, ProgramNews, UpgradeNode};
 use kelson_model::code::Code;
 use kelson_model::id::Digest;
@@ -9,7 +10,10 @@ use kelson_model::text;
 use semver::Version;
 
 use super::advance_upgrade::{apply_without_restart, emit_cluster_event};
+use crate::access_scope::AccessScope;
+use crate::command::ClientCommand;
 use crate::context::Context;
+use crate::encoding::{CodecError, Form, Reader, Writer};
 use crate::record::upgrade::{NodeUpgradeStep, Upgrade};
 use crate::reply::{Reply, refusal};
 use crate::state::State;
@@ -26,6 +30,52 @@ pub enum ChangeUpgrade {
     Halt(String),
     /// Performs the steps that are due, unless they would restart a member.
     AdvanceWithoutRestart(AdvanceUpgrade),
+}
+
+impl Form for ChangeUpgrade {
+    fn put(&self, to: &mut Writer) {
+        match self {
+            Self::Requested(ClusterChange::Upload(program)) => (0_u8, program.clone()).put(to),
+            Self::Requested(ClusterChange::Retry) => to.number(1),
+            Self::Reported(node, report) => (2_u8, (*node, report.clone())).put(to),
+            Self::Halt(why) => (3_u8, why.clone()).put(to),
+            Self::AdvanceWithoutRestart(sight) => (4_u8, sight.clone()).put(to),
+        }
+    }
+    fn take(from: &mut Reader<'_>) -> Result<Self, CodecError> {
+        match from.number()? {
+            0 => Ok(Self::Requested(ClusterChange::Upload(Form::take(from)?))),
+            1 => Ok(Self::Requested(ClusterChange::Retry)),
+            2 => Ok(Self::Reported(Form::take(from)?, Form::take(from)?)),
+            3 => Form::take(from).map(Self::Halt),
+            4 => Form::take(from).map(Self::AdvanceWithoutRestart),
+            number => Err(CodecError::Unknown {
+                what: "change of an upgrade",
+                number,
+            }),
+        }
+    }
+}
+
+impl ClientCommand for ChangeUpgrade {
+    fn required_role(&self, _: &State) -> (Role, AccessScope) {
+        let role = match self {
+            Self::Requested(ClusterChange::Upload(_)) => Role::Admin,
+            Self::Requested(ClusterChange::Retry) => Role::Operator,
+            Self::Reported(..) | Self::Halt(_) | Self::AdvanceWithoutRestart(_) => Role::Member,
+        };
+        (role, AccessScope::ClusterWide)
+    }
+
+    fn audit_target(&self) -> Option<String> {
+        match self {
+            Self::Requested(ClusterChange::Upload(program)) => {
+                Some(format!("upload {}", program.signed.name))
+            }
+            Self::Requested(ClusterChange::Retry) => Some("retry".to_owned()),
+            Self::Reported(..) | Self::Halt(_) | Self::AdvanceWithoutRestart(_) => None,
+        }
+    }
 }
 
 pub(crate) fn apply(

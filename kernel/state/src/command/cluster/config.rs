@@ -2,11 +2,14 @@
 
 use std::sync::Arc;
 
+use kelson_model::access::Role;
 use kelson_model::code::Code;
 use kelson_model::config::ConfigKind;
 use kelson_model::id::Index;
 use kelson_model::request::Refusal;
 
+use crate::access_scope::AccessScope;
+use crate::command::ClientCommand;
 use crate::context::Context;
 use crate::record::{ConfigContent, ConfigRecord};
 use crate::reply::{Reply, refusal};
@@ -34,6 +37,30 @@ pub struct RecordShipping {
     pub shipped: Index,
     /// Whether the sink is failing, and the message of the event.
     pub health: Option<(bool, String)>,
+}
+
+form!(SetConfig {
+    key,
+    replaces,
+    content
+});
+form!(RecordShipping {
+    sink,
+    shipped,
+    health
+});
+
+impl ClientCommand for SetConfig {
+    fn required_role(&self, _: &State) -> (Role, AccessScope) {
+        (Role::Admin, AccessScope::ClusterWide)
+    }
+
+    fn audit_target(&self) -> Option<String> {
+        Some(match self.content {
+            Some(_) => self.key.clone(),
+            None => format!("{} deleted", self.key),
+        })
+    }
 }
 
 /// Every node holds all registries and log sinks, and a queue for each sink.

@@ -19,6 +19,8 @@ pub struct DeclareAllLost {
     pub agents: Vec<AgentId>,
 }
 
+form!(DeclareAllLost { agents });
+
 pub(crate) fn apply(
     state: &mut State,
     context: &Context,

@@ -1,11 +1,27 @@
 //! FinishRestore: releases the workloads that an agent unknown to the snapshot might have run.
 
+use kelson_model::access::Role;
 use kelson_model::code::Code;
 use kelson_model::request::{FinishRestore, Refusal};
 
+use crate::access_scope::AccessScope;
+use crate::command::ClientCommand;
 use crate::context::Context;
 use crate::reply::{Reply, refusal};
 use crate::state::State;
+
+form!(FinishRestore { object });
+
+impl ClientCommand for FinishRestore {
+    fn required_role(&self, _: &State) -> (Role, AccessScope) {
+        (Role::Admin, AccessScope::ClusterWide)
+    }
+
+    fn audit_target(&self) -> Option<String> {
+        let object = self.object.as_ref();
+        Some(object.map_or_else(|| "all workloads".to_owned(), ToString::to_string))
+    }
+}
 
 pub(crate) fn apply(
     state: &mut State,

@@ -19,6 +19,11 @@ pub struct RecordMember {
     pub description: MemberDescription,
 }
 
+form!(RecordMember {
+    member,
+    description
+});
+
 pub(crate) fn apply(
     state: &mut State,
     context: &Context,

@@ -5,6 +5,8 @@ use kelson_model::id::MemberId;
 use kelson_model::request::Refusal;
 
 use super::member::refuse;
+use crate::access_scope::AccessScope;
+use crate::command::ClientCommand;
 use crate::context::Context;
 use crate::record::MemberRecord;
 use crate::reply::Reply;
@@ -16,6 +18,18 @@ use crate::state::State;
 pub struct RemoveMember {
     /// The member to remove.
     pub member: MemberId,
+}
+
+form!(RemoveMember { member });
+
+impl ClientCommand for RemoveMember {
+    fn required_role(&self, _: &State) -> (Role, AccessScope) {
+        (Role::Admin, AccessScope::ClusterWide)
+    }
+
+    fn audit_target(&self) -> Option<String> {
+        Some(self.member.to_string())
+    }
 }
 
 pub(crate) fn apply(

@@ -13,6 +13,8 @@ pub struct SetClock {
     pub epoch: WallTime,
 }
 
+form!(SetClock { epoch });
+
 pub(crate) fn apply(state: &mut State, context: &Context, command: &SetClock) -> Reply {
     let SetClock { epoch } = command;
     let was_set = state.epoch != WallTime::default();

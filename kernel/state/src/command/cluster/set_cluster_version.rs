@@ -15,6 +15,8 @@ pub struct SetClusterVersion {
     pub version: u32,
 }
 
+form!(SetClusterVersion { version });
+
 pub(crate) fn apply(
     state: &mut State,
     context: &Context,

@@ -1,12 +1,27 @@
 //! SetVirtualIpRange: changes the range from which virtual IPs are allocated.
 
+use kelson_model::access::Role;
 use kelson_model::code::Code;
 use kelson_model::request::SetVirtualIpRange;
 
+use crate::access_scope::AccessScope;
+use crate::command::ClientCommand;
 use crate::context::Context;
 use crate::lifecycle::default_range_beside;
 use crate::reply::{Reply, refusal};
 use crate::state::State;
+
+form!(SetVirtualIpRange { range });
+
+impl ClientCommand for SetVirtualIpRange {
+    fn required_role(&self, _: &State) -> (Role, AccessScope) {
+        (Role::Admin, AccessScope::ClusterWide)
+    }
+
+    fn audit_target(&self) -> Option<String> {
+        Some(self.range.to_string())
+    }
+}
 
 pub(crate) fn apply(state: &mut State, context: &Context, command: &SetVirtualIpRange) -> Reply {
     let (old, new) = (state.virtual_ip_range(), command.range);

@@ -8,18 +8,26 @@
 
 use std::sync::Arc;
 
+use kelson_model::access::Role;
 use kelson_model::code::Code;
+use kelson_model::feature::Feature;
 use kelson_model::id::Index;
-use kelson_model::object::Namespace;
+use kelson_model::object::{Namespace, ObjectKey};
 use kelson_model::request;
 use kelson_model::request::Refusal;
 use kelson_scheduler_api::refusal::{OpRejection, RefusalCode};
 use kelson_scheduler_api::{CallAnswer, MAX_CALL_BYTES, MAX_CALLS, SeatId};
+use serde_json::Value;
 
+use crate::access_scope::AccessScope;
+use crate::command::ClientCommand;
 use crate::context::Context;
 use crate::record::{Call, Seat};
 use crate::reply::{Reply, refusal};
 use crate::state::State;
+
+/// The calls that leave a workload's version and tasks as they are.
+const HARMLESS_VERBS: [&str; 2] = ["pause", "run"];
 
 /// Maximum length of a command name.
 const MAX_COMMAND_BYTES: usize = 128;
@@ -51,6 +59,28 @@ impl From<request::CallFramework> for CallFramework {
             verb: asked.verb,
             arguments: asked.arguments.to_string(),
         }
+    }
+}
+
+form!(CallFramework { framework as Name, namespace, verb as Name, arguments });
+
+impl ClientCommand for CallFramework {
+    fn required_role(&self, state: &State) -> (Role, AccessScope) {
+        if state.has(Feature::CanaryAnalysis) && self.verb == Self::ANALYSIS {
+            return (Role::Member, AccessScope::ClusterWide);
+        }
+        (Role::Operator, AccessScope::In(self.namespace.clone()))
+    }
+
+    fn audit_target(&self) -> Option<String> {
+        Some(format!(
+            "{}@{} {}",
+            self.framework, self.namespace, self.verb
+        ))
+    }
+
+    fn changed_objects<'a>(&'a self, state: &'a State) -> Vec<&'a ObjectKey> {
+        called_workloads(state, self)
     }
 }
 
@@ -156,4 +186,21 @@ fn evict_finished_calls(seat: &mut Seat, context: &Context) {
     for at in finished {
         seat.calls.remove(&at);
     }
+}
+
+/// The workloads that a call names. Without a name, it may act on any of its seat.
+fn called_workloads<'a>(state: &'a State, call: &CallFramework) -> Vec<&'a ObjectKey> {
+    if HARMLESS_VERBS.contains(&call.verb.as_str()) {
+        return Vec::new();
+    }
+    let arguments: Value = serde_json::from_str(&call.arguments).unwrap_or_default();
+    let name = arguments.get("name").and_then(Value::as_str);
+    let name = name.and_then(|it| it.rsplit('/').next());
+    let is_called = |key: &&ObjectKey| {
+        let framework = || state.framework_for(&key.kind, &key.namespace);
+        key.namespace == call.namespace
+            && name.is_none_or(|it| key.name == it)
+            && framework().is_some_and(|it| it.key.name == call.framework)
+    };
+    state.workloads.values().filter(is_called).collect()
 }

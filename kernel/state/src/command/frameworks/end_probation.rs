@@ -29,6 +29,12 @@ pub struct EndProbation {
     pub failure: Option<String>,
 }
 
+form!(EndProbation {
+    key,
+    since,
+    failure
+});
+
 pub(crate) fn apply(
     state: &mut State,
     context: &Context,

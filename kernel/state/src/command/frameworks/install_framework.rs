@@ -96,6 +96,26 @@ impl FailFramework {
     }
 }
 
+form!(InstallFramework {
+    key,
+    component,
+    description,
+    namespaces,
+    limits,
+    config,
+    is_built_in,
+    ceiling,
+    generation,
+});
+form!(FailFramework {
+    key,
+    component,
+    reason,
+    cause,
+    is_built_in,
+    generation
+});
+
 /// Checks that the framework is still declared. It may have been removed from git while its
 /// component was loading.
 fn ensure_declared(state: &State, key: &ObjectKey, is_built_in: bool) -> Result<(), Refusal> {

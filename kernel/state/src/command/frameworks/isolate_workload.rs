@@ -30,6 +30,12 @@ impl IsolateWorkload {
     pub const MAX_PER_SEAT: usize = 100;
 }
 
+form!(IsolateWorkload {
+    seat,
+    workload,
+    failure
+});
+
 pub(crate) fn apply(
     state: &mut State,
     context: &Context,

@@ -3,10 +3,14 @@
 //! The scheduler still sees the workload's rows, so its tasks and state remain, but not its
 //! specification.
 
+use kelson_model::access::Role;
 use kelson_model::code::Code;
+use kelson_model::object::ObjectKey;
 use kelson_model::request::{Refusal, SkipWorkload};
 
 use super::isolate_workload;
+use crate::access_scope::AccessScope;
+use crate::command::ClientCommand;
 use crate::context::Context;
 use crate::record::Seat;
 use crate::reply::{Reply, refusal};
@@ -14,6 +18,22 @@ use crate::state::State;
 
 /// How many workloads of one seat may be skipped at a time.
 const MAX_PER_SEAT: usize = 100;
+
+form!(SkipWorkload { object, skips });
+
+impl ClientCommand for SkipWorkload {
+    fn required_role(&self, _: &State) -> (Role, AccessScope) {
+        (Role::Operator, AccessScope::for_object(&self.object))
+    }
+
+    fn audit_target(&self) -> Option<String> {
+        Some(format!("{} skips={}", self.object, self.skips))
+    }
+
+    fn changed_objects<'a>(&'a self, _: &'a State) -> Vec<&'a ObjectKey> {
+        vec![&self.object]
+    }
+}
 
 pub(crate) fn apply(
     state: &mut State,

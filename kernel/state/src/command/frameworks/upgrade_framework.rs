@@ -27,6 +27,13 @@ pub struct UpgradeFramework {
     pub probation: Millis,
 }
 
+form!(UpgradeFramework {
+    install,
+    replaces,
+    dry_run,
+    probation
+});
+
 pub(crate) fn apply(
     state: &mut State,
     context: &Context,

@@ -20,6 +20,8 @@ pub struct RecordAcme {
     pub record: Option<Arc<AcmeRecord>>,
 }
 
+form!(RecordAcme { owner, record });
+
 pub(crate) fn apply(state: &mut State, context: &Context, command: &RecordAcme) -> Reply {
     let RecordAcme { owner, record } = command;
     let before = state.acme.get(owner).and_then(|it| it.certificate.as_ref());

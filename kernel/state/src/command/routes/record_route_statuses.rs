@@ -14,6 +14,8 @@ pub struct RecordRouteStatuses {
     pub statuses: Vec<(ObjectKey, Status)>,
 }
 
+form!(RecordRouteStatuses { statuses });
+
 pub(crate) fn apply(state: &mut State, context: &Context, command: &RecordRouteStatuses) -> Reply {
     for (key, status) in &command.statuses {
         if let Some(object) = state.objects.get(key)

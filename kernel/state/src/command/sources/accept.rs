@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use kelson_model::access::Role;
 use kelson_model::code::Code;
 use kelson_model::declared::{ApprovalMode, Tenancy, declares_source};
 use kelson_model::drift;
@@ -18,6 +19,8 @@ use kelson_model::time::WallTime;
 
 use super::report_source::with_source_prefix;
 use super::set_override::expire_overrides;
+use crate::access_scope::AccessScope;
+use crate::command::ClientCommand;
 use crate::context::Context;
 use crate::lifecycle::{
     check_source_count, delete_unused_frameworks, deletion_blocker, remove_object, rename,
@@ -26,6 +29,21 @@ use crate::lifecycle::{
 use crate::record::Staged;
 use crate::reply::{Reply, refusal};
 use crate::state::State;
+
+form!(Accept {
+    source as Name, revision, previous, parts, prune, objects, going, released, hands,
+    consent since 2, transfers since 2, unfinished since 5,
+});
+
+impl ClientCommand for Accept {
+    fn required_role(&self, _: &State) -> (Role, AccessScope) {
+        (Role::Admin, AccessScope::ClusterWide)
+    }
+
+    fn audit_target(&self) -> Option<String> {
+        Some(format!("{} {}", self.source, self.revision))
+    }
+}
 
 pub(crate) fn apply(
     state: &mut State,

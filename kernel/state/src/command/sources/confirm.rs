@@ -1,5 +1,6 @@
 //! Releases one hold of a revision on a user's confirmation.
 
+use kelson_model::access::Role;
 use kelson_model::code::Code;
 use kelson_model::history::{Happening, Outcome};
 use kelson_model::id::{Digest, Revision};
@@ -7,12 +8,27 @@ use kelson_model::reason::HoldReason;
 use kelson_model::request::{Confirm, Refusal};
 use kelson_model::source::{Held, Release, SourceRecord};
 
+use super::roles;
+use crate::access_scope::AccessScope;
+use crate::command::ClientCommand;
 use crate::context::Context;
 use crate::reply::{Reply, refusal};
 use crate::state::State;
 
 /// Maximum number of confirmations stored per revision. There are fewer kinds of holds.
 const MAX_RELEASED: usize = 8;
+
+form!(Confirm { source as Name, revision, hold });
+
+impl ClientCommand for Confirm {
+    fn required_role(&self, state: &State) -> (Role, AccessScope) {
+        roles::for_confirmation(state, self)
+    }
+
+    fn audit_target(&self) -> Option<String> {
+        Some(format!("{} {}", self.source, self.revision))
+    }
+}
 
 pub(crate) fn apply(
     state: &mut State,

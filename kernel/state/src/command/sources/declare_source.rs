@@ -1,15 +1,30 @@
 //! Declares a source without a manifest, such as a cluster's first one.
 
+use kelson_model::access::Role;
 use kelson_model::code::Code;
 use kelson_model::declared::{MANUAL_OWNER, SourceSpec, declares_source};
 use kelson_model::object::DesiredObject;
 use kelson_model::request::{DeclareSource, Refusal};
 use kelson_model::spec::Spec;
 
+use crate::access_scope::AccessScope;
+use crate::command::ClientCommand;
 use crate::context::Context;
 use crate::lifecycle::{check_source_count, set_object};
 use crate::reply::{Reply, refusal};
 use crate::state::State;
+
+form!(DeclareSource { object });
+
+impl ClientCommand for DeclareSource {
+    fn required_role(&self, _: &State) -> (Role, AccessScope) {
+        (Role::Admin, AccessScope::ClusterWide)
+    }
+
+    fn audit_target(&self) -> Option<String> {
+        Some(self.object.key.to_string())
+    }
+}
 
 pub(crate) fn apply(
     state: &mut State,

@@ -11,6 +11,7 @@ pub(super) mod record_revision_health;
 pub(super) mod remove_object;
 pub(super) mod report_source;
 pub(super) mod request_fetch;
+mod roles;
 pub(super) mod set_field;
 pub(super) mod set_namespace;
 pub(super) mod set_override;

@@ -29,6 +29,9 @@ pub struct AlertTransition {
     pub message: String,
 }
 
+form!(RecordAlerts { transitions });
+form!(AlertTransition { object, severity, reason as Name, message });
+
 pub(crate) fn apply(state: &mut State, context: &Context, command: &RecordAlerts) -> Reply {
     for transition in &command.transitions {
         let key = &transition.object;

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use kelson_model::access::Role;
 use kelson_model::code::Code;
 use kelson_model::drift::{DriftItem, DriftState, Plane};
 use kelson_model::id::TaskId;
@@ -10,12 +11,26 @@ use kelson_model::image_pins::TAG_MOVED;
 use kelson_model::object::ObjectKey;
 use kelson_model::request::{DriftReportUpdate, Refusal};
 
+use crate::access_scope::AccessScope;
+use crate::command::ClientCommand;
 use crate::context::Context;
 use crate::reply::{Reply, refusal};
 use crate::state::{State, open_bytes, truncate_healed};
 
 /// The subject of an item. Several items may share one and differ in their fields.
 type DriftSubject<'a> = (&'a ObjectKey, Option<TaskId>, Plane);
+
+form!(DriftReportUpdate { source as Name, items, is_delta });
+
+impl ClientCommand for DriftReportUpdate {
+    fn required_role(&self, _: &State) -> (Role, AccessScope) {
+        (Role::Admin, AccessScope::ClusterWide)
+    }
+
+    fn audit_target(&self) -> Option<String> {
+        None
+    }
+}
 
 fn subject_of(item: &DriftItem) -> DriftSubject<'_> {
     (&item.object, item.task, item.plane)

@@ -11,6 +11,8 @@ pub struct RecordNotified {
     pub number: u64,
 }
 
+form!(RecordNotified { number });
+
 pub(crate) fn apply(state: &mut State, context: &Context, command: &RecordNotified) -> Reply {
     state.set_notified(command.number);
     context.done(None)

@@ -1,14 +1,29 @@
 //! Records the health of a source's applied revision, which starts or pauses its soak.
 
+use kelson_model::access::Role;
 use kelson_model::history::Outcome;
 use kelson_model::object::Health;
 use kelson_model::request::RecordFate;
 use kelson_model::source::{RevisionHealth, SourceRecord};
 
+use crate::access_scope::AccessScope;
+use crate::command::ClientCommand;
 use crate::context::Context;
 use crate::object::blame::with_blamed_release;
 use crate::reply::Reply;
 use crate::state::State;
+
+form!(RecordFate { source as Name, revision, health, message, object since 5 });
+
+impl ClientCommand for RecordFate {
+    fn required_role(&self, _: &State) -> (Role, AccessScope) {
+        (Role::Admin, AccessScope::ClusterWide)
+    }
+
+    fn audit_target(&self) -> Option<String> {
+        None
+    }
+}
 
 pub(crate) fn apply(state: &mut State, context: &Context, command: &RecordFate) -> Reply {
     let RecordFate {

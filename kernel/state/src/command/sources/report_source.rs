@@ -1,5 +1,6 @@
 //! Records the reconciler's status of a source.
 
+use kelson_model::access::Role;
 use kelson_model::code::Code;
 use kelson_model::declared;
 use kelson_model::feature::Feature;
@@ -11,6 +12,8 @@ use kelson_model::request::{Refusal, SourceReport};
 use kelson_model::source::{Fault, Held, HeldDeletion, Kept, SourceRecord};
 
 use super::set_override::expire_overrides;
+use crate::access_scope::AccessScope;
+use crate::command::ClientCommand;
 use crate::context::Context;
 use crate::reply::{Reply, refusal};
 use crate::state::State;
@@ -19,6 +22,21 @@ use crate::state::State;
 const MAX_ERRORS: usize = 1000;
 /// Maximum number of holds per revision. There are fewer kinds of holds.
 const MAX_HOLDS: usize = 8;
+
+form!(SourceReport {
+    source as Name, branch as Name, observed, sync, held, holds, errors, prune_window, kept,
+    waiting_more, observed_by as Name, applied_by as Name, outlook since 5,
+});
+
+impl ClientCommand for SourceReport {
+    fn required_role(&self, _: &State) -> (Role, AccessScope) {
+        (Role::Admin, AccessScope::ClusterWide)
+    }
+
+    fn audit_target(&self) -> Option<String> {
+        None
+    }
+}
 
 /// Prefixes an event message with its source, if that is a declared one.
 pub(crate) fn with_source_prefix(source: &str, message: String) -> String {

@@ -1,21 +1,45 @@
 //! Edits one field of an object manually. The edit is drift until git matches it.
 
+use kelson_model::access::Role;
 use kelson_model::code::Code;
 use kelson_model::drift::ManualField;
 use kelson_model::feature::Feature;
 use kelson_model::history::{Happening, Operation, Outcome};
 use kelson_model::image_pins::{TagUse, unpin_changed};
-use kelson_model::object::DesiredObject;
+use kelson_model::object::{DesiredObject, ObjectKey};
 use kelson_model::request::{Refusal, SetField};
 use kelson_model::spec::{Spec, array_index, normalize_numbers};
 use kelson_model::workload_record::GenerationCause;
 use serde_json::Value;
 
+use super::roles;
+use crate::access_scope::AccessScope;
+use crate::command::ClientCommand;
 use crate::context::Context;
 use crate::lifecycle::{changed_fields, grow_volumes, reconcile_reservations};
 use crate::object::Object;
 use crate::reply::{Reply, refusal};
 use crate::state::State;
+
+form!(SetField {
+    object,
+    path,
+    value
+});
+
+impl ClientCommand for SetField {
+    fn required_role(&self, state: &State) -> (Role, AccessScope) {
+        roles::for_edit(state, self)
+    }
+
+    fn audit_target(&self) -> Option<String> {
+        Some(format!("{} {}", self.object, self.path))
+    }
+
+    fn changed_objects<'a>(&'a self, _: &'a State) -> Vec<&'a ObjectKey> {
+        vec![&self.object]
+    }
+}
 
 /// Normalises a client's value like values from git. This happens before the entry is created, so
 /// that the entry gives the same state whenever it is applied.

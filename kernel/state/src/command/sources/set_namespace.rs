@@ -1,11 +1,27 @@
 //! Sets the fair-share weight of a namespace that has no manifest.
 
+use kelson_model::access::Role;
 use kelson_model::code::Code;
 use kelson_model::request::{Refusal, SetNamespace};
 
+use crate::access_scope::AccessScope;
+use crate::command::ClientCommand;
 use crate::context::Context;
 use crate::reply::{Reply, refusal};
 use crate::state::State;
+
+form!(SetNamespace { namespace, weight });
+
+impl ClientCommand for SetNamespace {
+    fn required_role(&self, _: &State) -> (Role, AccessScope) {
+        let parent = self.namespace.parent();
+        (Role::Admin, AccessScope::for_namespace(parent.as_ref()))
+    }
+
+    fn audit_target(&self) -> Option<String> {
+        Some(format!("{} weight {}", self.namespace, self.weight))
+    }
+}
 
 pub(crate) fn apply(
     state: &mut State,

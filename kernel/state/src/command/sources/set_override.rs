@@ -1,5 +1,6 @@
 //! Sets or lifts a suspension, pin, promotion or approval.
 
+use kelson_model::access::Role;
 use kelson_model::code::Code;
 use kelson_model::feature::Feature;
 use kelson_model::history::{Happening, Outcome};
@@ -12,9 +13,28 @@ use kelson_model::source::SourceRecord;
 use super::override_checks::{
     check_pin, check_promoted, check_resumed, check_seen, check_unpin, protected_changes,
 };
+use super::roles;
+use crate::access_scope::AccessScope;
+use crate::command::ClientCommand;
 use crate::context::Context;
 use crate::reply::{Reply, refusal};
 use crate::state::{State, binding_denial};
+
+form!(SetOverride {
+    source as Name, order, lifts, reason, lasts, soak, by_team since 4, seen since 5,
+    anyway since 5, automatic since 5,
+});
+
+impl ClientCommand for SetOverride {
+    fn required_role(&self, state: &State) -> (Role, AccessScope) {
+        roles::for_override(state, self)
+    }
+
+    fn audit_target(&self) -> Option<String> {
+        let end = if self.lifts { " no more" } else { "" };
+        Some(format!("{} {}{end}", self.source, self.order))
+    }
+}
 
 pub(crate) fn apply(
     state: &mut State,

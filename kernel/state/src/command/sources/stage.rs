@@ -3,14 +3,29 @@
 use std::sync::Arc;
 
 use imbl::Vector;
+use kelson_model::access::Role;
 use kelson_model::code::Code;
 use kelson_model::request::{Refusal, Stage};
 use kelson_model::spec::Spec;
 
+use crate::access_scope::AccessScope;
+use crate::command::ClientCommand;
 use crate::context::Context;
 use crate::record::Staged;
 use crate::reply::{Reply, refusal};
 use crate::state::State;
+
+form!(Stage { source as Name, revision, part, objects, prune });
+
+impl ClientCommand for Stage {
+    fn required_role(&self, _: &State) -> (Role, AccessScope) {
+        (Role::Admin, AccessScope::ClusterWide)
+    }
+
+    fn audit_target(&self) -> Option<String> {
+        None
+    }
+}
 
 pub(crate) fn apply(
     state: &mut State,

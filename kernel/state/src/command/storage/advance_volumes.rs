@@ -30,6 +30,11 @@ pub enum AdvanceVolumes {
     Loaded(Index),
 }
 
+variants!(AdvanceVolumes, "step of a transfer" {
+    0 = Report(id, progress, message), 1 = Stop(id), 2 = Switch(id), 3 = Fail(id, message),
+    4 = Hold(volume, reason), 5 = Loaded(id),
+});
+
 pub(crate) fn apply(state: &mut State, context: &Context, command: &AdvanceVolumes) -> Reply {
     advance(state, context, command);
     context.done(None)

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use kelson_model::access::Role;
 use kelson_model::backup_spec::BACKUP_STORE;
 use kelson_model::backup_status::{BackupStatus, CreateBackup};
 use kelson_model::backup_test::{RestoreResult, TestBackup};
@@ -11,6 +12,8 @@ use kelson_model::id::Index;
 use kelson_model::object::ObjectKey;
 use kelson_model::request::Refusal;
 
+use crate::access_scope::AccessScope;
+use crate::command::ClientCommand;
 use crate::context::Context;
 use crate::record::{KnownRepository, RepositoryStatus, SeriesName};
 use crate::reply::{Reply, refusal};
@@ -25,6 +28,34 @@ pub struct RecordBackups {
     pub series: Vec<(SeriesName, Option<BackupStatus>)>,
     /// Its repository.
     pub repository: Box<RepositoryStatus>,
+}
+
+form!(CreateBackup { object });
+form!(TestBackup { object });
+form!(RecordBackups {
+    object,
+    series,
+    repository
+});
+
+impl ClientCommand for TestBackup {
+    fn required_role(&self, _: &State) -> (Role, AccessScope) {
+        (Role::Operator, AccessScope::for_object(&self.object))
+    }
+
+    fn audit_target(&self) -> Option<String> {
+        Some(self.object.to_string())
+    }
+}
+
+impl ClientCommand for CreateBackup {
+    fn required_role(&self, _: &State) -> (Role, AccessScope) {
+        (Role::Operator, AccessScope::for_object(&self.object))
+    }
+
+    fn audit_target(&self) -> Option<String> {
+        Some(self.object.to_string())
+    }
 }
 
 pub(crate) fn create(

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use kelson_model::access::Role;
 use kelson_model::backup_spec::BACKUP_STORE;
 use kelson_model::capability::Capability;
 use kelson_model::code::Code;
@@ -18,6 +19,8 @@ use kelson_model::volume_transfer::{
 };
 use kelson_scheduler_api::MAX_SLOT;
 
+use crate::access_scope::AccessScope;
+use crate::command::ClientCommand;
 use crate::context::Context;
 use crate::lifecycle::transfers::{fail, moving_with};
 use crate::lifecycle::{finish_volume_creation, order_stop, terminate_task};
@@ -31,6 +34,47 @@ use crate::tasks::TaskRef;
 const MAX_MOVED: usize = 24;
 const MAX_RESTORED: usize = 1000;
 const SEE_VOLUMES: &str = "see `kelson volumes -A`";
+
+variants!(ChangeVolumes, "change of volumes" {
+    0 = Move(request), 1 = Restore(request), 2 = Cancel(volume), 3 = StartEmpty(object),
+    4 = Revert(volume),
+});
+
+impl ClientCommand for ChangeVolumes {
+    fn required_role(&self, state: &State) -> (Role, AccessScope) {
+        let scope = match self {
+            Self::Move(it) => AccessScope::for_volume(state, it.volume),
+            Self::Cancel(volume) | Self::Revert(volume) => AccessScope::for_volume(state, *volume),
+            Self::StartEmpty(object) => AccessScope::for_object(object),
+            Self::Restore(it) if it.from == it.object.namespace => {
+                AccessScope::for_object(&it.object)
+            }
+            // It gives one tenant's data to another.
+            Self::Restore(_) => return (Role::Admin, AccessScope::ClusterWide),
+        };
+        (Role::Operator, scope)
+    }
+
+    fn audit_target(&self) -> Option<String> {
+        Some(match self {
+            Self::Move(it) => format!("move {}", it.volume),
+            Self::Restore(it) => format!("restore {} from {}", it.object, it.from),
+            Self::Revert(volume) => format!("revert to {volume}"),
+            Self::Cancel(volume) => format!("cancel {volume}"),
+            Self::StartEmpty(object) => format!("start {object} empty"),
+        })
+    }
+
+    fn changed_objects<'a>(&'a self, state: &'a State) -> Vec<&'a ObjectKey> {
+        let owner = |volume: &VolumeId| state.volumes.get(volume).map(|it| &it.object);
+        Vec::from_iter(match self {
+            Self::Move(it) => owner(&it.volume),
+            Self::Cancel(volume) | Self::Revert(volume) => owner(volume),
+            Self::StartEmpty(object) => Some(object),
+            Self::Restore(it) => Some(&it.object),
+        })
+    }
+}
 
 fn refuse(message: String, hint: &str) -> Refusal {
     refusal(Code::TransferRefused, message, hint)

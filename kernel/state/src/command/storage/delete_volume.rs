@@ -1,5 +1,6 @@
 //! Deletes a volume at a user's request. Nothing else deletes one.
 
+use kelson_model::access::Role;
 use kelson_model::agent::AgentState;
 use kelson_model::code::Code;
 use kelson_model::id::TaskId;
@@ -8,11 +9,29 @@ use kelson_model::request::{DeleteVolume, Refusal};
 use kelson_model::task::StopReason;
 use kelson_model::volume::VolumeState;
 
+use crate::access_scope::AccessScope;
+use crate::command::ClientCommand;
 use crate::context::Context;
 use crate::lifecycle::{clear_notes, mark_lost, order_stop};
 use crate::record::Volume;
 use crate::reply::{Reply, refusal};
 use crate::state::State;
+
+form!(DeleteVolume { volume, owned });
+
+impl ClientCommand for DeleteVolume {
+    fn required_role(&self, state: &State) -> (Role, AccessScope) {
+        (Role::Operator, AccessScope::for_volume(state, self.volume))
+    }
+
+    fn audit_target(&self) -> Option<String> {
+        Some(self.volume.to_string())
+    }
+
+    fn changed_objects<'a>(&'a self, state: &'a State) -> Vec<&'a ObjectKey> {
+        Vec::from_iter(state.volumes.get(&self.volume).map(|it| &it.object))
+    }
+}
 
 pub(crate) fn apply(
     state: &mut State,

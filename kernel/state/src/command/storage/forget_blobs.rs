@@ -20,6 +20,8 @@ impl ForgetBlobs {
     pub const GRACE_PERIOD: Millis = Millis(60 * 60 * 1000);
 }
 
+form!(ForgetBlobs { blobs });
+
 pub(crate) fn apply(
     state: &mut State,
     context: &Context,

@@ -21,6 +21,8 @@ impl RecordBlobs {
     pub const MAX_PER_ENTRY: usize = 1000;
 }
 
+form!(RecordBlobs { blobs });
+
 pub(crate) fn apply(
     state: &mut State,
     context: &Context,

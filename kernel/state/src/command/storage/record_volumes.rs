@@ -30,6 +30,13 @@ impl RecordVolumes {
     pub const MAX_PER_ENTRY: usize = 500;
 }
 
+form!(RecordVolumes {
+    agent,
+    incarnation,
+    found,
+    missing
+});
+
 pub(crate) fn apply(
     state: &mut State,
     context: &Context,

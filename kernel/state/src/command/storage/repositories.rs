@@ -1,12 +1,15 @@
 //! RecordRepository, with which the leader remembers a repository, and AcceptRepository, with which
 //! a user overrides that memory.
 
+use kelson_model::access::Role;
 use kelson_model::backup_spec::BACKUP_STORE;
 use kelson_model::backup_store::AcceptRepository;
 use kelson_model::code::Code;
 use kelson_model::object::ObjectKey;
 use kelson_model::request::Refusal;
 
+use crate::access_scope::AccessScope;
+use crate::command::ClientCommand;
 use crate::context::Context;
 use crate::record::KnownRepository;
 use crate::reply::{Reply, refusal};
@@ -19,6 +22,19 @@ pub struct RecordRepository {
     pub object: ObjectKey,
     /// Its repository, with the acceptance under which the backup began.
     pub known: Box<KnownRepository>,
+}
+
+form!(AcceptRepository { object });
+form!(RecordRepository { object, known });
+
+impl ClientCommand for AcceptRepository {
+    fn required_role(&self, _: &State) -> (Role, AccessScope) {
+        (Role::Operator, AccessScope::for_object(&self.object))
+    }
+
+    fn audit_target(&self) -> Option<String> {
+        Some(self.object.to_string())
+    }
 }
 
 /// The store of an object that has a repository, and its location.

@@ -16,6 +16,8 @@ pub struct EnforceQuota {
     pub namespace: Namespace,
 }
 
+form!(EnforceQuota { namespace });
+
 pub(crate) fn apply(state: &mut State, context: &Context, command: &EnforceQuota) -> Reply {
     for (agent, leaving) in quota_victims(state, &command.namespace) {
         start_quota_eviction(state, context, &command.namespace, agent, leaving);

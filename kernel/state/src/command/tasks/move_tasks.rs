@@ -2,15 +2,31 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use kelson_model::access::Role;
 use kelson_model::code::Code;
 use kelson_model::id::{AgentId, TaskId};
 use kelson_model::request::{MoveTasks, Refusal};
 
+use crate::access_scope::AccessScope;
+use crate::command::ClientCommand;
 use crate::context::Context;
 use crate::lifecycle::start_rebalancing;
 use crate::reply::{Reply, refusal};
 use crate::state::{State, template_of};
 use crate::tasks::TaskRef;
+
+form!(MoveTasks { tasks });
+
+impl ClientCommand for MoveTasks {
+    fn required_role(&self, _: &State) -> (Role, AccessScope) {
+        (Role::Operator, AccessScope::ClusterWide)
+    }
+
+    fn audit_target(&self) -> Option<String> {
+        let tasks = self.tasks.iter().map(ToString::to_string);
+        Some(tasks.collect::<Vec<_>>().join(" "))
+    }
+}
 
 pub(crate) fn apply(
     state: &mut State,

@@ -31,6 +31,8 @@ impl Preempt {
     pub const MAX_AGENTS: usize = MAX_PREEMPTED_AGENTS;
 }
 
+form!(Preempt { seat, key, agents });
+
 pub(crate) fn apply(state: &mut State, context: &Context, command: &Preempt) -> Reply {
     let seat = state.seats.get(&command.seat);
     let demand = seat.and_then(|seat| {

@@ -22,6 +22,12 @@ pub struct RecordTaskMessages {
     pub tasks: Vec<TaskMessageUpdate>,
 }
 
+form!(RecordTaskMessages {
+    agent,
+    incarnation,
+    tasks
+});
+
 pub(crate) fn apply(
     state: &mut State,
     context: &Context,

@@ -1,14 +1,34 @@
 //! RestartWorkload: starts a generation that its scheduler rolls out like any other change. The
 //! specification stays the same, so a restart is not drift.
 
+use kelson_model::access::Role;
 use kelson_model::code::Code;
+use kelson_model::object::ObjectKey;
 use kelson_model::request::{Refusal, RestartWorkload};
 use kelson_model::workload_record::GenerationCause;
 
+use crate::access_scope::AccessScope;
+use crate::command::ClientCommand;
 use crate::context::Context;
 use crate::object::Object;
 use crate::reply::{Reply, refusal};
 use crate::state::State;
+
+form!(RestartWorkload { object });
+
+impl ClientCommand for RestartWorkload {
+    fn required_role(&self, _: &State) -> (Role, AccessScope) {
+        (Role::Operator, AccessScope::for_object(&self.object))
+    }
+
+    fn audit_target(&self) -> Option<String> {
+        Some(self.object.to_string())
+    }
+
+    fn changed_objects<'a>(&'a self, _: &'a State) -> Vec<&'a ObjectKey> {
+        vec![&self.object]
+    }
+}
 
 pub(crate) fn apply(
     state: &mut State,

@@ -39,6 +39,14 @@ impl ScaleChange {
     pub const MAX_STOP_FIRST: usize = 1024;
 }
 
+form!(Scale { changes });
+form!(ScaleChange {
+    workload,
+    decision,
+    stop_first,
+    condition
+});
+
 pub(crate) fn apply(state: &mut State, context: &Context, command: &Scale) -> Reply {
     for change in &command.changes {
         apply_change(state, context, change);

@@ -1,19 +1,46 @@
 //! Returns one workload to an earlier release, until git has a new one.
 
+use kelson_model::access::Role;
 use kelson_model::code::Code;
 use kelson_model::feature::Feature;
 use kelson_model::history::Operation;
+use kelson_model::object::ObjectKey;
 use kelson_model::overrides::Override;
 use kelson_model::request::Refusal;
 use kelson_model::rollback::{RollbackStatus, UndoRollout};
 use kelson_model::workload_record::GenerationCause;
 
+use crate::access_scope::AccessScope;
+use crate::command::ClientCommand;
 use crate::context::Context;
 use crate::lifecycle::rollback::{UndoTarget, checked_target, mark_restored};
 use crate::lifecycle::{changed_fields, grow_volumes};
 use crate::object::Object;
 use crate::reply::{Reply, refusal};
 use crate::state::State;
+
+form!(UndoRollout {
+    object,
+    generation,
+    to,
+    reason,
+    release since 5,
+    anyway since 5
+});
+
+impl ClientCommand for UndoRollout {
+    fn required_role(&self, _: &State) -> (Role, AccessScope) {
+        (Role::Operator, AccessScope::for_object(&self.object))
+    }
+
+    fn audit_target(&self) -> Option<String> {
+        Some(format!("{} to generation {}", self.object, self.to))
+    }
+
+    fn changed_objects<'a>(&'a self, _: &'a State) -> Vec<&'a ObjectKey> {
+        vec![&self.object]
+    }
+}
 
 pub(crate) fn apply(
     state: &mut State,

@@ -25,22 +25,22 @@ impl<'a> Reader<'a> {
     }
 
     /// The cluster version of the encodings being read.
-    pub(super) fn level(&self) -> u32 {
+    pub(crate) fn level(&self) -> u32 {
         self.level
     }
 
     /// Switches to the encodings of another level.
-    pub(super) fn set_level(&mut self, level: u32) {
+    pub(crate) fn set_level(&mut self, level: u32) {
         self.level = level;
     }
 
     /// The last specification and template read.
-    pub(super) fn last(&mut self) -> &mut Last {
+    pub(crate) fn last(&mut self) -> &mut Last {
         &mut self.last
     }
 
     /// How many bytes are left.
-    pub(super) fn remaining(&self) -> usize {
+    pub(crate) fn remaining(&self) -> usize {
         self.rest.len()
     }
 
@@ -53,7 +53,7 @@ impl<'a> Reader<'a> {
     }
 
     /// Reads `count` raw bytes.
-    pub(super) fn raw(&mut self, count: usize) -> Result<&'a [u8], CodecError> {
+    pub(crate) fn raw(&mut self, count: usize) -> Result<&'a [u8], CodecError> {
         let (head, tail) = self
             .rest
             .split_at_checked(count)
@@ -63,17 +63,17 @@ impl<'a> Reader<'a> {
     }
 
     /// The next bytes, as an array.
-    pub(super) fn array<const N: usize>(&mut self) -> Result<[u8; N], CodecError> {
+    pub(crate) fn array<const N: usize>(&mut self) -> Result<[u8; N], CodecError> {
         self.raw(N)?.try_into().map_err(|_| CodecError::Truncated)
     }
 
     /// One byte.
-    pub(super) fn byte(&mut self) -> Result<u8, CodecError> {
+    pub(crate) fn byte(&mut self) -> Result<u8, CodecError> {
         self.array().map(|[byte]| byte)
     }
 
     /// Reads a minimally encoded varint.
-    pub(super) fn number(&mut self) -> Result<u64, CodecError> {
+    pub(crate) fn number(&mut self) -> Result<u64, CodecError> {
         let mut number = 0_u64;
         for shift in (0..64).step_by(7) {
             let byte = self.byte()?;
@@ -96,24 +96,24 @@ impl<'a> Reader<'a> {
     }
 
     /// Reads a varint that must fit in `T`.
-    pub(super) fn small<T: TryFrom<u64>>(&mut self) -> Result<T, CodecError> {
+    pub(crate) fn small<T: TryFrom<u64>>(&mut self) -> Result<T, CodecError> {
         T::try_from(self.number()?).map_err(|_| CodecError::Number)
     }
 
     /// Reads a zigzag-encoded integer.
-    pub(super) fn signed(&mut self) -> Result<i64, CodecError> {
+    pub(crate) fn signed(&mut self) -> Result<i64, CodecError> {
         let number = self.number()?;
         Ok((number >> 1).cast_signed() ^ -(number & 1).cast_signed())
     }
 
     /// Reads an integer stored as a delta from `last`.
-    pub(super) fn delta(&mut self, last: &mut u64) -> Result<u64, CodecError> {
+    pub(crate) fn delta(&mut self, last: &mut u64) -> Result<u64, CodecError> {
         *last = last.wrapping_add(self.signed()?.cast_unsigned());
         Ok(*last)
     }
 
     /// Reads an item count, checking that so many items of the given minimum size fit.
-    pub(super) fn count(&mut self, min_item_bytes: usize) -> Result<usize, CodecError> {
+    pub(crate) fn count(&mut self, min_item_bytes: usize) -> Result<usize, CodecError> {
         let count = self.number()?;
         let left = self.remaining();
         let fits = |count: &usize| {
@@ -128,18 +128,18 @@ impl<'a> Reader<'a> {
     }
 
     /// Reads length-prefixed bytes.
-    pub(super) fn bytes(&mut self) -> Result<&'a [u8], CodecError> {
+    pub(crate) fn bytes(&mut self) -> Result<&'a [u8], CodecError> {
         let count = self.count(1)?;
         self.raw(count)
     }
 
     /// Reads a string that is not interned.
-    pub(super) fn text(&mut self) -> Result<&'a str, CodecError> {
+    pub(crate) fn text(&mut self) -> Result<&'a str, CodecError> {
         as_text(self.bytes()?)
     }
 
     /// Reads an interned string or a back-reference to one.
-    pub(super) fn name(&mut self) -> Result<&'a str, CodecError> {
+    pub(crate) fn name(&mut self) -> Result<&'a str, CodecError> {
         let tag = self.number()?;
         let number = usize::try_from(tag >> 1).map_err(|_| CodecError::Number)?;
         if tag & 1 == 1 {

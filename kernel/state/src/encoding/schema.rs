@@ -23,27 +23,27 @@ pub(crate) trait Form: Sized {
 }
 
 /// An alternative encoding of `T`, selected with `as` in `form!`.
-pub(super) trait FieldCodec<T> {
+pub(crate) trait FieldCodec<T> {
     fn put(value: &T, to: &mut Writer);
     fn take(from: &mut Reader<'_>) -> Result<T, CodecError>;
 }
 
 /// The type's default encoding.
-pub(super) struct Own;
+pub(crate) struct Own;
 /// Strings that repeat often and are interned.
-pub(super) struct Name;
+pub(crate) struct Name;
 /// A message that `apply` may have generated. It is stored as a string but not hashed, because
 /// another release may word it differently. `apply` must therefore not depend on its content or
 /// length.
-pub(super) struct Unhashed;
+pub(crate) struct Unhashed;
 /// An unhashed message that is interned like a [`Name`].
-pub(super) struct UnhashedName;
+pub(crate) struct UnhashedName;
 /// A field that is not stored.
-pub(super) struct Omitted;
+pub(crate) struct Omitted;
 /// A list of rows, column by column.
-pub(super) struct Columns;
+pub(crate) struct Columns;
 /// A list in reverse order.
-pub(super) struct NewestFirst;
+pub(crate) struct NewestFirst;
 
 impl<T: Form> FieldCodec<T> for Own {
     fn put(value: &T, to: &mut Writer) {
@@ -181,7 +181,7 @@ macro_rules! named_numbers {
 named_numbers!(u16 u64);
 
 /// Whether a field can be omitted without loss at a level that lacks it.
-pub(super) fn is_default<T: Default + PartialEq>(value: &T) -> bool {
+pub(crate) fn is_default<T: Default + PartialEq>(value: &T) -> bool {
     *value == T::default()
 }
 
@@ -191,14 +191,14 @@ macro_rules! form {
     ($type:ident {
         $($(#[$when:meta])* $field:ident $(as $way:ident)? $(since $level:literal)?),* $(,)?
     }) => {
-        impl $crate::codec::schema::Form for $type {
-            fn put(&self, to: &mut $crate::codec::writer::Writer) {
+        impl $crate::encoding::Form for $type {
+            fn put(&self, to: &mut $crate::encoding::Writer) {
                 let Self { $($(#[$when])* $field),* } = self;
                 $($(#[$when])* form!(@put to, $field, [$($way)?], [$($level)?]);)*
             }
             fn take(
-                from: &mut $crate::codec::reader::Reader<'_>,
-            ) -> Result<Self, $crate::codec::error::CodecError> {
+                from: &mut $crate::encoding::Reader<'_>,
+            ) -> Result<Self, $crate::encoding::CodecError> {
                 $($(#[$when])* let $field = form!(@take from, [$($way)?], [$($level)?]);)*
                 Ok(Self { $($(#[$when])* $field),* })
             }
@@ -208,13 +208,13 @@ macro_rules! form {
         form!(@put $to, $field, [Own], $level)
     };
     (@put $to:ident, $field:ident, [$way:ident], []) => {
-        <$crate::codec::schema::$way as $crate::codec::schema::FieldCodec<_>>::put($field, $to)
+        <$crate::encoding::$way as $crate::encoding::FieldCodec<_>>::put($field, $to)
     };
     (@put $to:ident, $field:ident, [$way:ident], [$level:literal]) => {
         if $to.level() >= $level {
             form!(@put $to, $field, [$way], []);
-        } else if !$crate::codec::schema::is_default($field) {
-            $to.refuse($crate::codec::error::CodecError::NotYet {
+        } else if !$crate::encoding::is_default($field) {
+            $to.refuse($crate::encoding::CodecError::NotYet {
                 what: stringify!($field),
                 since: $level,
                 version: $to.level(),
@@ -225,7 +225,7 @@ macro_rules! form {
         form!(@take $from, [Own], $level)
     };
     (@take $from:ident, [$way:ident], []) => {
-        <$crate::codec::schema::$way as $crate::codec::schema::FieldCodec<_>>::take($from)?
+        <$crate::encoding::$way as $crate::encoding::FieldCodec<_>>::take($from)?
     };
     (@take $from:ident, [$way:ident], [$level:literal]) => {
         if $from.level() >= $level {
@@ -239,27 +239,27 @@ macro_rules! form {
 /// Declares the tags of a fieldless enum. Any other tag is an error.
 macro_rules! numbers {
     ($type:ident, $what:literal { $($number:literal = $variant:ident),* $(,)? }) => {
-        impl $crate::codec::schema::Numbered for $type {
+        impl $crate::encoding::Numbered for $type {
             fn number(&self) -> u64 {
                 match self {
                     $(Self::$variant => $number,)*
                 }
             }
-            fn numbered(number: u64) -> Result<Self, $crate::codec::error::CodecError> {
+            fn numbered(number: u64) -> Result<Self, $crate::encoding::CodecError> {
                 match number {
                     $($number => Ok(Self::$variant),)*
-                    _ => Err($crate::codec::error::CodecError::Unknown { what: $what, number }),
+                    _ => Err($crate::encoding::CodecError::Unknown { what: $what, number }),
                 }
             }
         }
-        impl $crate::codec::schema::Form for $type {
-            fn put(&self, to: &mut $crate::codec::writer::Writer) {
-                to.number($crate::codec::schema::Numbered::number(self));
+        impl $crate::encoding::Form for $type {
+            fn put(&self, to: &mut $crate::encoding::Writer) {
+                to.number($crate::encoding::Numbered::number(self));
             }
             fn take(
-                from: &mut $crate::codec::reader::Reader<'_>,
-            ) -> Result<Self, $crate::codec::error::CodecError> {
-                <Self as $crate::codec::schema::Numbered>::numbered(from.number()?)
+                from: &mut $crate::encoding::Reader<'_>,
+            ) -> Result<Self, $crate::encoding::CodecError> {
+                <Self as $crate::encoding::Numbered>::numbered(from.number()?)
             }
         }
     };
@@ -268,22 +268,24 @@ macro_rules! numbers {
 /// Declares the encoding of an enum with tuple variants: a tag, and then the fields.
 macro_rules! variants {
     ($type:ident, $what:literal { $($tag:literal = $variant:ident($($field:ident),*)),* $(,)? }) => {
-        impl Form for $type {
-            fn put(&self, to: &mut Writer) {
+        impl $crate::encoding::Form for $type {
+            fn put(&self, to: &mut $crate::encoding::Writer) {
                 match self {
                     $(Self::$variant($($field),*) => {
                         to.number($tag);
-                        $($field.put(to);)*
+                        $($crate::encoding::Form::put($field, to);)*
                     })*
                 }
             }
-            fn take(from: &mut Reader<'_>) -> Result<Self, CodecError> {
+            fn take(
+                from: &mut $crate::encoding::Reader<'_>,
+            ) -> Result<Self, $crate::encoding::CodecError> {
                 match from.number()? {
                     $($tag => {
-                        $(let $field = Form::take(from)?;)*
+                        $(let $field = $crate::encoding::Form::take(from)?;)*
                         Ok(Self::$variant($($field),*))
                     })*
-                    number => Err(CodecError::Unknown { what: $what, number }),
+                    number => Err($crate::encoding::CodecError::Unknown { what: $what, number }),
                 }
             }
         }
@@ -291,7 +293,7 @@ macro_rules! variants {
 }
 
 /// An enum without data.
-pub(super) trait Numbered: Sized {
+pub(crate) trait Numbered: Sized {
     fn number(&self) -> u64;
     fn numbered(number: u64) -> Result<Self, CodecError>;
 }

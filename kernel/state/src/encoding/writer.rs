@@ -26,14 +26,14 @@ pub(crate) struct Writer {
 
 /// The last specification and template, which are not written again if they repeat immediately.
 #[derive(Debug, Clone, Default)]
-pub(super) struct Last {
-    pub(super) spec: Option<Spec>,
-    pub(super) template: Option<Arc<TaskTemplate>>,
+pub(crate) struct Last {
+    pub(crate) spec: Option<Spec>,
+    pub(crate) template: Option<Arc<TaskTemplate>>,
 }
 
 /// A position to which a writer can rewind.
 #[derive(Debug)]
-pub(super) struct Mark {
+pub(crate) struct Mark {
     bytes: usize,
     names: u64,
     last: Last,
@@ -54,7 +54,7 @@ impl Writer {
 
     /// Starts a buffer that is hashed and never decoded. It interns no strings and omits generated
     /// messages.
-    pub(super) fn for_hash(level: u32) -> Self {
+    pub(crate) fn for_hash(level: u32) -> Self {
         Self {
             is_for_hash: true,
             ..Self::new(level)
@@ -62,12 +62,12 @@ impl Writer {
     }
 
     /// The bytes written so far.
-    pub(super) fn written(&self) -> &[u8] {
+    pub(crate) fn written(&self) -> &[u8] {
         &self.bytes
     }
 
     /// Resets the writer.
-    pub(super) fn clear(&mut self) {
+    pub(crate) fn clear(&mut self) {
         self.bytes.clear();
         self.names.clear();
         self.last = Last::default();
@@ -75,31 +75,31 @@ impl Writer {
     }
 
     /// The cluster version of the encodings being written.
-    pub(super) fn level(&self) -> u32 {
+    pub(crate) fn level(&self) -> u32 {
         self.level
     }
 
     /// Switches to the encodings of another level.
-    pub(super) fn set_level(&mut self, level: u32) {
+    pub(crate) fn set_level(&mut self, level: u32) {
         self.level = level;
     }
 
     /// Records that a value cannot be encoded at this level, which makes `finish` fail.
-    pub(super) fn refuse(&mut self, error: CodecError) {
+    pub(crate) fn refuse(&mut self, error: CodecError) {
         self.error.get_or_insert(error);
     }
 
     /// The last specification and template written.
-    pub(super) fn last(&mut self) -> &mut Last {
+    pub(crate) fn last(&mut self) -> &mut Last {
         &mut self.last
     }
 
     /// How many bytes there are.
-    pub(super) fn len(&self) -> usize {
+    pub(crate) fn len(&self) -> usize {
         self.bytes.len()
     }
 
-    pub(super) fn mark(&self) -> Mark {
+    pub(crate) fn mark(&self) -> Mark {
         Mark {
             bytes: self.bytes.len(),
             names: self.interned_count(),
@@ -108,7 +108,7 @@ impl Writer {
     }
 
     /// Discards everything written after a mark.
-    pub(super) fn rewind(&mut self, mark: Mark) {
+    pub(crate) fn rewind(&mut self, mark: Mark) {
         self.bytes.truncate(mark.bytes);
         self.last = mark.last;
         if self.interned_count() > mark.names {
@@ -132,17 +132,17 @@ impl Writer {
     }
 
     /// One byte.
-    pub(super) fn byte(&mut self, byte: u8) {
+    pub(crate) fn byte(&mut self, byte: u8) {
         self.bytes.push(byte);
     }
 
     /// Writes bytes without a length prefix.
-    pub(super) fn raw(&mut self, bytes: &[u8]) {
+    pub(crate) fn raw(&mut self, bytes: &[u8]) {
         self.bytes.extend_from_slice(bytes);
     }
 
     /// Writes a varint: seven bits per byte, least significant first.
-    pub(super) fn number(&mut self, mut number: u64) {
+    pub(crate) fn number(&mut self, mut number: u64) {
         while number >= 0x80 {
             self.bytes.push((number & 0x7f) as u8 | 0x80);
             number >>= 7;
@@ -151,41 +151,41 @@ impl Writer {
     }
 
     /// Writes a zigzag-encoded integer.
-    pub(super) fn signed(&mut self, number: i64) {
+    pub(crate) fn signed(&mut self, number: i64) {
         self.number(((number << 1) ^ (number >> 63)).cast_unsigned());
     }
 
     /// Writes the delta from `last`, and updates `last`.
-    pub(super) fn delta(&mut self, last: &mut u64, number: u64) {
+    pub(crate) fn delta(&mut self, last: &mut u64, number: u64) {
         self.signed(number.wrapping_sub(*last).cast_signed());
         *last = number;
     }
 
     /// Writes an item count.
-    pub(super) fn count(&mut self, count: usize) {
+    pub(crate) fn count(&mut self, count: usize) {
         self.number(u64::try_from(count).unwrap_or(u64::MAX));
     }
 
     /// Writes length-prefixed bytes.
-    pub(super) fn bytes(&mut self, bytes: &[u8]) {
+    pub(crate) fn bytes(&mut self, bytes: &[u8]) {
         self.count(bytes.len());
         self.raw(bytes);
     }
 
     /// Writes a string that rarely repeats, without interning it.
-    pub(super) fn text(&mut self, text: &str) {
+    pub(crate) fn text(&mut self, text: &str) {
         self.bytes(text.as_bytes());
     }
 
     /// Writes a generated message with `write`, unless the buffer is for a hash.
-    pub(super) fn unhashed(&mut self, message: &str, write: fn(&mut Self, &str)) {
+    pub(crate) fn unhashed(&mut self, message: &str, write: fn(&mut Self, &str)) {
         if !self.is_for_hash {
             write(self, message);
         }
     }
 
     /// Writes an interned string: `2 * length` and its bytes the first time, then `2 * number + 1`.
-    pub(super) fn name(&mut self, name: &str) {
+    pub(crate) fn name(&mut self, name: &str) {
         if let Some(number) = self.names.get(name) {
             self.number((number << 1) | 1);
             return;
