@@ -3,22 +3,20 @@
 //!
 //! Cloning is O(1). The [`Records`] are stored. A [`State`] adds what is derived from them: the
 //! change journal, the task index, lookups by kind and token, namespace settings and priorities.
-//! Rows are written in `state/write.rs`, resource usage is tracked in `state/accounting.rs`, and
-//! task messages are queued in `state/task_messages.rs`; these keep the derived data consistent.
-//! Commands call them, directly or through `lifecycle/`, and never modify a map themselves.
+//! Each derived table has one owner, the only module that can update it: either its fields and
+//! mutators are private to that module, or it is `Owned`. Commands call the owners, directly or
+//! through `lifecycle/`, and never modify a map themselves.
 
 mod access_rules;
 mod accounting;
 mod agent_loss;
 mod alerts;
 mod aliases;
+mod assignments;
 mod audit_log;
 mod autoscale;
 mod backup_restore;
-mod backup_tests;
-mod backup_units;
 mod backups;
-mod blob_references;
 mod blobs;
 mod ca_rotation;
 mod claims;
@@ -36,6 +34,7 @@ mod namespaces;
 mod network_policy;
 mod node_conditions;
 mod overrides;
+mod owned;
 mod priorities;
 mod probation;
 mod redaction;
@@ -94,6 +93,7 @@ pub use self::backups::BackupTarget;
 use self::journal::Journal;
 use self::lookup_index::LookupIndex;
 use self::namespaces::NamespaceIndex;
+use self::owned::Owned;
 use self::priorities::PriorityIndex;
 use self::request_dedup::ClientIndex;
 pub use self::restart_policies::RestartPolicies;
@@ -178,7 +178,7 @@ pub struct Records {
     /// All objects.
     pub objects: OrdMap<ObjectKey, Arc<Object>>,
     /// The object of each workload.
-    pub workloads: OrdMap<WorkloadId, ObjectKey>,
+    pub workloads: Owned<OrdMap<WorkloadId, ObjectKey>, write::Owner>,
     /// All tasks, including terminated ones.
     pub tasks: Tasks,
     /// All agents.
@@ -226,7 +226,7 @@ pub struct Records {
     /// After a restore: the workloads that may run on an unknown agent, each with the tasks and
     /// slots that no agent has accounted for.
     #[serde(skip)]
-    pub unaccounted: OrdMap<WorkloadId, OrdMap<TaskId, u32>>,
+    pub unaccounted: Owned<OrdMap<WorkloadId, OrdMap<TaskId, u32>>, restored_singletons::Owner>,
     /// The replicated configuration, by `KIND/NAME`.
     #[serde(skip)]
     pub config: OrdMap<String, ConfigRecord>,
@@ -250,7 +250,7 @@ pub struct Records {
     pub transfers: OrdMap<(bool, Index), Arc<crate::record::Transfer>>,
     /// Service names and their virtual IPs.
     #[serde(skip)]
-    pub services: OrdMap<ScopedName, ServiceRecord>,
+    pub services: Owned<OrdMap<ScopedName, ServiceRecord>, virtual_ips::Owner>,
     /// The virtual IP allocator; absent until it is first used.
     #[serde(skip)]
     pub address_pool: Option<AddressPool>,
@@ -259,10 +259,10 @@ pub struct Records {
     pub task_network: Option<TaskNetwork>,
     /// The address blocks of agents.
     #[serde(skip)]
-    pub block_leases: OrdMap<AgentId, BlockLease>,
+    pub block_leases: Owned<OrdMap<AgentId, BlockLease>, task_addresses::Owner>,
     /// The addresses of live tasks, including unmanaged ones.
     #[serde(skip)]
-    pub task_addresses: OrdMap<TaskId, core::net::IpAddr>,
+    pub task_addresses: Owned<OrdMap<TaskId, core::net::IpAddr>, task_addresses::Owner>,
     /// The last volume ID assigned.
     #[serde(skip)]
     pub last_volume: VolumeId,
@@ -329,15 +329,15 @@ pub struct Records {
 pub struct State {
     records: Shared<Records>,
     /// Derived: tasks by workload and agent.
-    task_index: Shared<TaskIndex>,
+    task_index: Owned<Shared<TaskIndex>, write::Owner>,
     /// Derived: clients by last activity.
     client_index: ClientIndex,
     /// Derived: frameworks by kind and agents by token.
-    directory: Shared<LookupIndex>,
+    directory: Owned<Shared<LookupIndex>, write::Owner>,
     /// Derived: the settings of namespaces.
     namespace_index: NamespaceIndex,
     /// Derived: task priorities.
-    priority_index: PriorityIndex,
+    priority_index: Owned<PriorityIndex, write::Owner>,
     /// Derived: volumes by owner and agent.
     volume_index: VolumeIndex,
     /// Derived: the virtual IPs in use.
@@ -434,11 +434,11 @@ impl State {
     /// Derives the indexes from the records and the journal.
     fn from_parts(records: Records, journal: Journal) -> Self {
         let mut state = Self {
-            task_index: Shared::new(TaskIndex::from_tasks(&records.tasks)),
+            task_index: Owned::new(Shared::new(TaskIndex::from_tasks(&records.tasks))),
             client_index: ClientIndex::from_clients(&records.clients),
-            directory: Shared::new(LookupIndex::from_records(&records)),
+            directory: Owned::new(Shared::new(LookupIndex::from_records(&records))),
             namespace_index: NamespaceIndex::from_records(&records),
-            priority_index: PriorityIndex::from_records(&records),
+            priority_index: Owned::new(PriorityIndex::from_records(&records)),
             volume_index: VolumeIndex::from_records(&records),
             service_index: ServiceIndex::from_records(&records),
             address_index: AddressIndex::from_records(&records),
@@ -630,16 +630,16 @@ impl State {
     /// Describes each derived index that differs from one rebuilt from the records.
     pub(crate) fn broken_indexes(&self) -> Vec<String> {
         let mut broken = Vec::new();
-        if *self.task_index != TaskIndex::from_tasks(&self.tasks) {
+        if **self.task_index != TaskIndex::from_tasks(&self.tasks) {
             broken.push("the index of tasks is not that of the tasks".to_owned());
         }
-        if *self.directory != LookupIndex::from_records(&self.records) {
+        if **self.directory != LookupIndex::from_records(&self.records) {
             broken.push("the directory is not that of the records".to_owned());
         }
         if self.namespace_index != NamespaceIndex::from_records(&self.records) {
             broken.push("the namespaces are not those of the records".to_owned());
         }
-        if self.priority_index != PriorityIndex::from_records(&self.records) {
+        if *self.priority_index != PriorityIndex::from_records(&self.records) {
             broken.push("the priorities are not those of the objects".to_owned());
         }
         if self.volume_index != VolumeIndex::from_records(&self.records) {

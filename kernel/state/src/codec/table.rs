@@ -387,10 +387,7 @@ impl Table {
                 state.put_changed(RowKey::Object(Arc::new(key)), changed);
                 before.is_none()
             }
-            Self::Workloads => {
-                let id = Form::take(from)?;
-                records.workloads.insert(id, Form::take(from)?).is_none()
-            }
+            Self::Workloads => take_into(state.owned(|it| &mut it.workloads), from)?,
             Self::Tasks => {
                 let changed = Form::take(from)?;
                 let row: Task = Form::take(from)?;
@@ -517,7 +514,7 @@ impl Table {
                 let index = Form::take(from)?;
                 records.unfinished_restore.replace(index).is_none()
             }
-            Self::Unaccounted => take_into(&mut records.unaccounted, from)?,
+            Self::Unaccounted => take_into(state.owned(|it| &mut it.unaccounted), from)?,
             Self::CaRotationProgress => take_into(&mut records.followers, from)?,
             Self::Volumes => {
                 let row: Volume = Form::take(from)?;
@@ -530,12 +527,12 @@ impl Table {
             Self::WorkloadRecords => take_into(&mut records.workload_records, from)?,
             Self::EventLogs => take_into(&mut records.event_logs, from)?,
             Self::Acme => take_into(&mut records.acme, from)?,
-            Self::Services => take_into(&mut records.services, from)?,
+            Self::Services => take_into(state.owned(|it| &mut it.services), from)?,
             Self::AddressPool => records.address_pool.replace(Form::take(from)?).is_none(),
             Self::WorkloadCa => records.workload_ca.replace(Form::take(from)?).is_none(),
             Self::TaskNetwork => records.task_network.replace(Form::take(from)?).is_none(),
-            Self::BlockLeases => take_into(&mut records.block_leases, from)?,
-            Self::TaskAddresses => take_into(&mut records.task_addresses, from)?,
+            Self::BlockLeases => take_into(state.owned(|it| &mut it.block_leases), from)?,
+            Self::TaskAddresses => take_into(state.owned(|it| &mut it.task_addresses), from)?,
             Self::Calls => take_into(&mut seat(state, from)?.calls, from)?,
             Self::Messages => take_into(&mut seat(state, from)?.messages, from)?,
             Self::Mailboxes => {

@@ -1,8 +1,9 @@
 //! Updates the stored data that follows from other rows, once at the end of an entry.
 //!
 //! A command writes its own rows. Each owner below then finds its work from marks that the writes
-//! left, or from the state before the entry. In-memory indexes need no such step: the functions
-//! that write a row update them.
+//! left, or from the state before the entry. These steps cannot run at each write, because an entry
+//! may remove a row and add it again, and only its net effect counts. In-memory indexes need no
+//! such step: the functions that write a row update them.
 //!
 //! | Derived data | Owner | Finds its work from |
 //! |---|---|---|
@@ -10,8 +11,7 @@
 //! | Deletion of unused frameworks | `lifecycle/frameworks.rs` | the index of terminating ones |
 //! | Service records and virtual IPs | `state/virtual_ips.rs` | marks |
 //! | Singletons that a restore awaits | `state/restored_singletons.rs` | the state before |
-//! | Assignments of released tasks | `state/start_holds.rs` | the state before |
-//! | Assignments with a changed policy | `state/restart_policies.rs` | the state before |
+//! | Assignments after a hold or a policy change | `state/assignments.rs` | the state before |
 //! | The start and end of a mass failure | `state/agent_loss.rs` | the state before |
 
 use kelson_model::request::Refusal;
@@ -30,8 +30,7 @@ pub(crate) fn settle(state: &mut State, before: &State, context: &Context) -> Re
     settle_frameworks(state, context);
     state.settle_services();
     state.track_unaccounted(before);
-    state.release_start_holds(before);
-    state.reassign_changed_policies(before);
+    state.settle_assignments(before);
     state.settle_losses(before, context);
     Ok(())
 }

@@ -236,7 +236,7 @@ pub(crate) fn grow_volumes(state: &mut State, context: &Context, key: &ObjectKey
         .flat_map(|it| state.users_of(it))
         .map(TaskRef::workload);
     for workload in BTreeSet::from_iter(users.chain(object.workload)) {
-        state.bump_assignments(workload);
+        state.reassign_workload(workload);
     }
 }
 

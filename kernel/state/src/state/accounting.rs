@@ -13,7 +13,7 @@ use kelson_scheduler_api::SeatId;
 use super::State;
 use super::journal::SeatTombstone;
 use crate::port_allocation::{NODE_FAILURE_TTL, record_taken_ports};
-use crate::record::{Agent, HeldDevice, NamespaceRecord};
+use crate::record::{Agent, HeldDevice};
 use crate::tasks::{Draft, Shape, TaskRef};
 
 impl State {
@@ -72,17 +72,7 @@ impl State {
         agent: AgentId,
         change: impl Fn(&Resources) -> Resources,
     ) -> Option<&mut Agent> {
-        let namespaces = &mut self.records.namespaces;
-        if let Some(record) = namespaces.get_mut(namespace) {
-            record.used = change(&record.used);
-        } else {
-            let record = NamespaceRecord {
-                used: change(&Resources::default()),
-                ..NamespaceRecord::default()
-            };
-            namespaces.insert(namespace.clone(), record);
-        }
-        self.namespace_index.account(namespace, &change);
+        self.account_namespace(namespace, &change);
         let agent = Arc::make_mut(self.records.agents.get_mut(&agent)?);
         agent.account(namespace, change);
         Some(agent)

@@ -1,4 +1,5 @@
-//! Which data is backed up, and to which store.
+//! Which data is backed up, to which store and with which other objects, and what a restore test
+//! copies.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -10,13 +11,16 @@ use kelson_model::cluster::CLUSTER;
 use kelson_model::code::Code;
 use kelson_model::declared::Tenancy;
 use kelson_model::feature::Feature;
+use kelson_model::id::{AgentId, TaskId};
 use kelson_model::object::{Health, Namespace, ObjectKey};
 use kelson_model::request::Refusal;
+use kelson_model::task::TaskState;
 use kelson_model::volume::VolumeState;
 
 use super::State;
 use crate::record::{BackupRecord, SeriesName, Volume};
 use crate::reply::refusal;
+use crate::tasks::TaskRef;
 
 /// The data of one series.
 #[derive(Debug, Clone, Default)]
@@ -243,5 +247,63 @@ impl State {
             true => self.records.backups.remove(key),
             false => self.records.backups.insert(key.clone(), record),
         };
+    }
+
+    /// The dependencies that belong to an object of a package, each before those that depend on it.
+    /// Such a dependency is in `lifecycle.dependsOn` and the same namespace, and is named
+    /// `OBJECT-SUFFIX`, as packages name those that an instance does not share.
+    pub fn own_dependencies(&self, key: &ObjectKey) -> Vec<ObjectKey> {
+        let object = self
+            .objects
+            .get(key)
+            .filter(|_| self.has(Feature::DumpLoads) && self.is_from_package(key));
+        let declared = object.into_iter().flat_map(|it| &it.lifecycle.depends_on);
+        let mut found = Vec::new();
+        for dependency in declared.map(|it| it.key(key)) {
+            // Names grow, so the recursion ends.
+            let suffix = dependency.name.strip_prefix(&key.name);
+            if dependency.namespace == key.namespace
+                && suffix.is_some_and(|it| it.starts_with('-'))
+                && !found.contains(&dependency)
+                && self
+                    .objects
+                    .get(&dependency)
+                    .is_some_and(|it| !it.is_removed)
+            {
+                for it in self.own_dependencies(&dependency) {
+                    found.extend((!found.contains(&it)).then_some(it));
+                }
+                found.push(dependency);
+            }
+        }
+        found
+    }
+
+    /// The running tasks that serve a volume's data. Those that run to completion are left out.
+    pub fn servers_of<'a>(&'a self, volume: &'a Volume) -> Vec<TaskRef<'a>> {
+        let is_server = |task: &TaskRef<'_>| {
+            let Some(object) = self.object_of(task.workload()) else {
+                return false;
+            };
+            let templates = self.slot_templates(object, task.slot());
+            task.state() == TaskState::Running
+                && task.stop().is_none()
+                && !matches!(object.key.kind.as_str(), "Job" | "CronJob")
+                && templates
+                    .iter()
+                    .any(|it| it.index == task.template() && it.is_long_running)
+        };
+        self.users_of(volume).filter(is_server).collect()
+    }
+
+    /// The tasks of which an agent runs a copy for a restore test.
+    pub(crate) fn tasks_copied_by(&self, agent: AgentId) -> impl Iterator<Item = TaskId> + '_ {
+        let tests = self.backup_statuses().filter_map(|it| it.test.running);
+        tests.filter_map(move |it| it.task.filter(|_| it.agent == Some(agent)))
+    }
+
+    /// Whether an agent runs a task, or a copy of it.
+    pub fn runs_task_or_copy(&self, agent: AgentId, task: TaskRef<'_>) -> bool {
+        agent == task.agent() || self.tasks_copied_by(agent).any(|it| it == task.id())
     }
 }

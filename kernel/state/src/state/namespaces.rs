@@ -68,11 +68,7 @@ impl NamespaceIndex {
     }
 
     /// Changes the total usage and that below each ancestor of `namespace`.
-    pub(super) fn account(
-        &mut self,
-        namespace: &Namespace,
-        change: impl Fn(&Resources) -> Resources,
-    ) {
+    fn account(&mut self, namespace: &Namespace, change: impl Fn(&Resources) -> Resources) {
         self.held = change(&self.held);
         let nothing = Resources::default();
         let ancestors = namespace.ancestors();
@@ -271,6 +267,30 @@ impl State {
             Some(excess) => Err(refuse(format!("with this {key}, {excess}"))),
             None => Ok(()),
         }
+    }
+
+    /// Changes a namespace's own usage, and with it that below each of its ancestors.
+    pub(super) fn account_namespace(
+        &mut self,
+        namespace: &Namespace,
+        change: impl Fn(&Resources) -> Resources,
+    ) {
+        let namespaces = &mut self.records.namespaces;
+        if let Some(record) = namespaces.get_mut(namespace) {
+            record.used = change(&record.used);
+        } else {
+            let record = NamespaceRecord {
+                used: change(&Resources::default()),
+                ..NamespaceRecord::default()
+            };
+            namespaces.insert(namespace.clone(), record);
+        }
+        self.namespace_index.account(namespace, change);
+    }
+
+    /// Rereads every specification, after the cluster version was raised.
+    pub(super) fn index_all_namespaces(&mut self) {
+        self.namespace_index = NamespaceIndex::from_records(&self.records);
     }
 
     /// Activates a Namespace's specification. Demand that its quota blocked may fit now.

@@ -1,4 +1,4 @@
-//! Derives the restart policy of each task, and sends it again when it changes.
+//! Derives the restart policy of each task, and finds the tasks for which it has changed.
 //!
 //! Policies are not stored, so tasks that predate them need no migration.
 
@@ -93,85 +93,81 @@ fn template_policy(state: &State, task: TaskRef<'_>) -> Option<TemplatePolicy> {
     Some((policy, rule.unless_variables))
 }
 
-impl State {
-    /// Reassigns the tasks whose restart policy, priority or namespace rules differ from `before`.
-    pub(crate) fn reassign_changed_policies(&mut self, before: &Self) {
-        if !self.has(Feature::Restarts) {
-            return;
-        }
-        for workload in self.workloads_with_changed_inputs(before) {
-            let (mut old, mut new) = (RestartPolicies::default(), RestartPolicies::default());
-            let changed = self.live_tasks_of(workload).filter(|task| {
-                let priority = |state: &Self| state.priority_of(workload, task.template());
-                let rules = |state: &Self| {
-                    let namespace = &task.object().namespace;
-                    let limits = state
-                        .object_of(workload)
-                        .and_then(|it| find_template(it, *task))
-                        .map(|it| it.limits);
-                    (
-                        state.forbids_root(namespace),
-                        limits
-                            .unwrap_or_default()
-                            .capped_at(state.max_limits(namespace)),
-                    )
-                };
-                task.stop().is_none()
-                    && (old.of(before, *task) != new.of(self, *task)
-                        || priority(before) != priority(self)
-                        || rules(before) != rules(self))
-            });
-            let changed: Vec<Draft> = changed.map(TaskRef::draft).collect();
-            for mut task in changed {
-                task.bump_assignment();
-                self.put_task(task);
-            }
-        }
+/// The tasks whose restart policy, priority or namespace rules differ from `before`.
+pub(super) fn tasks_with_changed_policies(after: &State, before: &State) -> Vec<Draft> {
+    let mut tasks = Vec::new();
+    if !after.has(Feature::Restarts) {
+        return tasks;
     }
-
-    fn workloads_with_changed_inputs(&self, before: &Self) -> BTreeSet<WorkloadId> {
-        let are_kinds_changed = before.frameworks.diff(&self.frameworks).any(|it| {
-            !matches!(it, DiffItem::Update { old, new } if old.1.description == new.1.description)
-        });
-        if !before.has(Feature::Restarts) {
-            return self.workloads.keys().copied().collect();
-        }
-        let (mut changed, mut has_namespace) = (BTreeSet::new(), false);
-        if are_kinds_changed {
-            let affected = self.workloads.iter().filter(|(_, key)| {
-                let [old, new] = [before, self].map(|state| {
-                    let kind = state.template_reader(key).kind?;
-                    Some((
-                        RestartRule::of(kind).ok()??,
-                        kind.is_per_agent(),
-                        &kind.count,
-                    ))
-                });
-                old != new
-            });
-            changed.extend(affected.map(|(workload, _)| *workload));
-        }
-        for item in before.objects.diff(&self.objects) {
-            let object = match item {
-                DiffItem::Update {
-                    old: (_, old),
-                    new: (_, new),
-                } if (old.generation, old.is_removed) == (new.generation, new.is_removed) => {
-                    continue;
-                }
-                DiffItem::Update { new: (_, it), .. }
-                | DiffItem::Add(_, it)
-                | DiffItem::Remove(_, it) => it,
+    for workload in workloads_with_changed_inputs(after, before) {
+        let (mut old, mut new) = (RestartPolicies::default(), RestartPolicies::default());
+        let changed = after.live_tasks_of(workload).filter(|task| {
+            let priority = |state: &State| state.priority_of(workload, task.template());
+            let rules = |state: &State| {
+                let namespace = &task.object().namespace;
+                let limits = state
+                    .object_of(workload)
+                    .and_then(|it| find_template(it, *task))
+                    .map(|it| it.limits);
+                (
+                    state.forbids_root(namespace),
+                    limits
+                        .unwrap_or_default()
+                        .capped_at(state.max_limits(namespace)),
+                )
             };
-            has_namespace |= object.key.kind == NAMESPACE;
-            changed.extend(object.workload);
-        }
-        if has_namespace {
-            let is_changed = |path: &str| before.declared(path) != self.declared(path);
-            let all = self.workloads.iter();
-            let affected = all.filter(|(_, key)| key.namespace.ancestors().any(is_changed));
-            changed.extend(affected.map(|(workload, _)| *workload));
-        }
-        changed
+            task.stop().is_none()
+                && (old.of(before, *task) != new.of(after, *task)
+                    || priority(before) != priority(after)
+                    || rules(before) != rules(after))
+        });
+        tasks.extend(changed.map(TaskRef::draft));
     }
+    tasks
+}
+
+fn workloads_with_changed_inputs(after: &State, before: &State) -> BTreeSet<WorkloadId> {
+    let are_kinds_changed = before.frameworks.diff(&after.frameworks).any(
+        |it| !matches!(it, DiffItem::Update { old, new } if old.1.description == new.1.description),
+    );
+    if !before.has(Feature::Restarts) {
+        return after.workloads.keys().copied().collect();
+    }
+    let (mut changed, mut has_namespace) = (BTreeSet::new(), false);
+    if are_kinds_changed {
+        let affected = after.workloads.iter().filter(|(_, key)| {
+            let [old, new] = [before, after].map(|state| {
+                let kind = state.template_reader(key).kind?;
+                Some((
+                    RestartRule::of(kind).ok()??,
+                    kind.is_per_agent(),
+                    &kind.count,
+                ))
+            });
+            old != new
+        });
+        changed.extend(affected.map(|(workload, _)| *workload));
+    }
+    for item in before.objects.diff(&after.objects) {
+        let object = match item {
+            DiffItem::Update {
+                old: (_, old),
+                new: (_, new),
+            } if (old.generation, old.is_removed) == (new.generation, new.is_removed) => {
+                continue;
+            }
+            DiffItem::Update { new: (_, it), .. }
+            | DiffItem::Add(_, it)
+            | DiffItem::Remove(_, it) => it,
+        };
+        has_namespace |= object.key.kind == NAMESPACE;
+        changed.extend(object.workload);
+    }
+    if has_namespace {
+        let is_changed = |path: &str| before.declared(path) != after.declared(path);
+        let all = after.workloads.iter();
+        let affected = all.filter(|(_, key)| key.namespace.ancestors().any(is_changed));
+        changed.extend(affected.map(|(workload, _)| *workload));
+    }
+    changed
 }

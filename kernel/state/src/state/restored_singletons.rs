@@ -25,6 +25,11 @@ use super::start_holds::parse_task_name;
 use super::workloads::max_count;
 use crate::object::Object;
 
+/// The right to update `unaccounted`.
+#[derive(Debug)]
+pub struct Owner(());
+const OWNER: Owner = Owner(());
+
 const NOTE: &str = "kelson.restored";
 
 /// What a scheduler is told about a restore.
@@ -62,7 +67,7 @@ impl State {
     /// Releases all workloads, and lists no further ones.
     pub(crate) fn finish_restore(&mut self) {
         self.records.unfinished_restore = None;
-        self.records.unaccounted.clear();
+        self.records.unaccounted.write(OWNER).clear();
     }
 
     /// Lists the singletons that did not exist in `before`, while known agents are awaited or a
@@ -124,7 +129,10 @@ impl State {
                 return;
             }
         }
-        self.records.unaccounted.insert(workload, tasks);
+        self.records
+            .unaccounted
+            .write(OWNER)
+            .insert(workload, tasks);
         if self.has_roles(object) {
             let (index, confirmed) = (self.index.0, Vec::new());
             self.update_scheduler_note(workload, NOTE, |_| Some(RestoreNote { index, confirmed }));
@@ -142,9 +150,9 @@ impl State {
 
     fn keep_unaccounted(&mut self, workload: WorkloadId, rest: OrdMap<TaskId, u32>) {
         if rest.is_empty() {
-            self.records.unaccounted.remove(&workload);
+            self.records.unaccounted.write(OWNER).remove(&workload);
         } else {
-            self.records.unaccounted.insert(workload, rest);
+            self.records.unaccounted.write(OWNER).insert(workload, rest);
         }
     }
 
@@ -191,6 +199,6 @@ impl State {
 
     /// Removes a workload from the list.
     pub(crate) fn release_unaccounted(&mut self, workload: WorkloadId) {
-        self.records.unaccounted.remove(&workload);
+        self.records.unaccounted.write(OWNER).remove(&workload);
     }
 }

@@ -111,10 +111,10 @@ impl State {
         })
     }
 
-    /// Assigns the tasks again that were held in `before` and no longer are.
-    pub(crate) fn release_start_holds(&mut self, before: &Self) {
+    /// The live tasks that were held in `before` and no longer are.
+    pub(super) fn tasks_released_from_holds(&self, before: &Self) -> Vec<Draft> {
         if !before.may_hold_starts() {
-            return;
+            return Vec::new();
         }
         let was_held = |id| {
             before
@@ -126,11 +126,7 @@ impl State {
         let workloads = self.workloads_with_changed_holds(before).into_iter();
         let tasks = workloads.flat_map(|it| self.live_tasks_of(it));
         let released = tasks.filter(|it| was_held(it.id()) && self.start_hold(*it).is_none());
-        let released: Vec<Draft> = released.map(TaskRef::draft).collect();
-        for mut task in released {
-            task.bump_assignment();
-            self.put_task(task);
-        }
+        released.map(TaskRef::draft).collect()
     }
 
     /// The workloads for which an input of [`Self::start_hold`] has changed.

@@ -19,6 +19,11 @@ use kelson_model::task_network::{Block, GROUP, NetworkSettings};
 use super::{Records, State};
 use crate::record::{Agent, BlockLease, TaskNetwork};
 
+/// The right to update `block_leases` and `task_addresses`.
+#[derive(Debug)]
+pub struct Owner(());
+const OWNER: Owner = Owner(());
+
 /// With fewer free addresses an agent gets another block, whose routes then precede its tasks.
 const MIN_FREE: usize = 16;
 /// An agent returns an empty block if the others have this many free addresses.
@@ -211,7 +216,12 @@ impl State {
     }
 
     fn put_blocks(&mut self, agent: AgentId, blocks: Vec<Block>) {
-        let old = self.records.block_leases.remove(&agent).unwrap_or_default();
+        let old = self
+            .records
+            .block_leases
+            .write(OWNER)
+            .remove(&agent)
+            .unwrap_or_default();
         for returned in old.blocks.iter().filter(|it| !blocks.contains(it)) {
             self.address_index.owners.remove(returned);
             let waiting = Vec::from_iter(
@@ -225,7 +235,7 @@ impl State {
             .owners
             .extend(blocks.iter().map(|it| (*it, agent)));
         if !blocks.is_empty() {
-            self.records.block_leases.insert(
+            self.records.block_leases.write(OWNER).insert(
                 agent,
                 BlockLease {
                     blocks,
@@ -270,7 +280,7 @@ impl State {
             self.next_free_address(agent.id)
         });
         let address = address.ok_or("no task address is free on the agent")?;
-        if let Some(lease) = self.records.block_leases.get_mut(&agent.id) {
+        if let Some(lease) = self.records.block_leases.write(OWNER).get_mut(&agent.id) {
             lease.last = Some(address);
         }
         Ok(Some(address))
@@ -299,7 +309,10 @@ impl State {
 
     /// Gives an address to a task. After a restore, an unmanaged task brings its block along.
     pub(crate) fn hold_address(&mut self, agent: AgentId, task: TaskId, address: IpAddr) {
-        self.records.task_addresses.insert(task, address);
+        self.records
+            .task_addresses
+            .write(OWNER)
+            .insert(task, address);
         self.address_index.holders.insert((address, task));
         let block = Block::of(address);
         if !self.address_index.owners.contains_key(&block) && self.task_network().is_current(block)
@@ -314,7 +327,7 @@ impl State {
             return;
         };
         let had_retired = self.has_retired_addresses();
-        self.records.task_addresses.remove(&task);
+        self.records.task_addresses.write(OWNER).remove(&task);
         self.address_index.holders.remove(&(address, task));
         if had_retired && !self.has_retired_addresses() {
             self.touch_all_leases();
@@ -330,12 +343,13 @@ impl State {
         for _ in 0..blocks.saturating_sub(self.address_index.owners.len()) / 2 {
             self.next_free_block();
         }
-        for (agent, lease) in self.block_leases.clone() {
+        for (agent, lease) in OrdMap::clone(&self.block_leases) {
             let last = self
                 .free_addresses(agent)
                 .nth(self.free_addresses(agent).count() / 2);
             self.records
                 .block_leases
+                .write(OWNER)
                 .insert(agent, BlockLease { last, ..lease });
         }
     }

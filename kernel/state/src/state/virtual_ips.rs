@@ -9,7 +9,7 @@ use core::net::Ipv4Addr;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use imbl::OrdSet;
+use imbl::{OrdMap, OrdSet};
 use kelson_model::address_range::AddressRange;
 use kelson_model::cluster::CLUSTER;
 use kelson_model::discovery::ScopedName;
@@ -21,6 +21,11 @@ use super::aliases::claims;
 use super::{Records, State};
 use crate::object::Object;
 use crate::record::{AddressPool, ServiceRecord, SubsetRecord};
+
+/// The right to update `services`.
+#[derive(Debug)]
+pub struct Owner(());
+const OWNER: Owner = Owner(());
 
 #[derive(Debug, Clone, Default, PartialEq)]
 pub(super) struct ServiceIndex {
@@ -113,13 +118,13 @@ impl State {
         self.records.address_pool = Some(AddressPool { range, ..old });
         // All are released first, so that none counts against the new range.
         let kept = |address: Option<Ipv4Addr>| address.filter(|it| range.is_assignable(*it));
-        for (name, mut record) in self.services.clone() {
+        for (name, mut record) in OrdMap::clone(&self.services) {
             record.address = kept(record.address);
             for (label, mut subset) in record.subsets.clone() {
                 subset.address = kept(subset.address);
                 record.subsets.insert(label, subset);
             }
-            self.records.services.insert(name, record);
+            self.records.services.write(OWNER).insert(name, record);
         }
         self.service_index = ServiceIndex::from_records(&self.records);
         self.touch_all_services();
@@ -193,8 +198,12 @@ impl State {
         }
         used.extend(new.iter().flat_map(ServiceRecord::addresses).flatten());
         match new {
-            Some(record) => self.records.services.insert(name.clone(), record),
-            None => self.records.services.remove(name),
+            Some(record) => self
+                .records
+                .services
+                .write(OWNER)
+                .insert(name.clone(), record),
+            None => self.records.services.write(OWNER).remove(name),
         };
         self.service_index.used.len() < before
     }
@@ -224,7 +233,10 @@ impl State {
             subset.address = subset.address.or_else(|| self.allocate(Purpose::Subset));
             record.subsets.insert(label, subset);
         }
-        self.records.services.insert(name.clone(), record);
+        self.records
+            .services
+            .write(OWNER)
+            .insert(name.clone(), record);
     }
 
     /// Subsets leave a quarter of the range free, so that no scheduler can starve new services.

@@ -46,10 +46,8 @@ impl State {
         let held = self
             .tasks_on(volume.agent)
             .filter(|it| self.volume_hold(*it).is_some());
-        for mut task in Vec::from_iter(held.map(TaskRef::draft)) {
-            task.bump_assignment();
-            self.put_task(task);
-        }
+        let held = held.map(TaskRef::draft).collect();
+        self.reassign(held);
     }
 
     /// How a slot's volume is backed up.

@@ -18,6 +18,11 @@ use crate::object::{Object, row_of};
 use crate::record::{Agent, Framework, NamespaceRecord, Probation, Seat, Staged};
 use crate::tasks::{Draft, Shape, TaskRef};
 
+/// The right to update `workloads`, and the indexes of tasks, lookups and priorities.
+#[derive(Debug)]
+pub struct Owner(());
+const OWNER: Owner = Owner(());
+
 impl State {
     pub(crate) fn begin_entry(&mut self, index: Index, time: ClusterTime) {
         self.records.index = index;
@@ -39,7 +44,7 @@ impl State {
     /// Raises the cluster version.
     pub(crate) fn raise_cluster_version(&mut self, version: u32) {
         self.records.cluster_version = self.records.cluster_version.max(version);
-        self.namespace_index = super::NamespaceIndex::from_records(&self.records);
+        self.index_all_namespaces();
         self.touch_all_services();
     }
 
@@ -83,7 +88,10 @@ impl State {
         if let Some(workload) = object.workload
             && self.workloads.get(&workload) != Some(&object.key)
         {
-            self.records.workloads.insert(workload, object.key.clone());
+            self.records
+                .workloads
+                .write(OWNER)
+                .insert(workload, object.key.clone());
         }
         let known = self.objects.get(&object.key);
         let seen = |it: &Object| {
@@ -104,9 +112,9 @@ impl State {
         }
         let workload = object.workload.filter(|_| is_order_new);
         let key = object.key.clone();
-        self.priority_index.put(&object);
+        self.priority_index.write(OWNER).put(&object);
         let object = Arc::new(object);
-        self.directory.put_object(&object);
+        self.directory.write(OWNER).put_object(&object);
         // Before and after, because it may lose or gain its ports.
         self.touch_service(&key);
         self.records.objects.insert(key.clone(), object);
@@ -114,7 +122,7 @@ impl State {
         self.index_terminating(&key);
         self.index_namespace(&key);
         if let Some(workload) = workload {
-            self.bump_assignments(workload);
+            self.reassign_workload(workload);
         }
     }
 
@@ -122,23 +130,12 @@ impl State {
     pub(crate) fn rekey_object(&mut self, from: &ObjectKey, to: &ObjectKey) {
         self.touch_service(from);
         if let Some(object) = self.records.objects.remove(from) {
-            self.directory.forget_key(from);
+            self.directory.write(OWNER).forget_key(from);
             self.add_tombstone(RowKey::Object(Arc::new(from.clone())));
             self.put_object(Object {
                 key: to.clone(),
                 ..Arc::unwrap_or_clone(object)
             });
-        }
-    }
-
-    /// Increments the assignment generation of a workload's running tasks.
-    pub(crate) fn bump_assignments(&mut self, workload: WorkloadId) {
-        let is_running = |task: &TaskRef<'_>| task.stop().is_none();
-        let live = self.live_tasks_of(workload);
-        let drafts: Vec<Draft> = live.filter(is_running).map(TaskRef::draft).collect();
-        for mut task in drafts {
-            task.bump_assignment();
-            self.put_task(task);
         }
     }
 
@@ -158,12 +155,12 @@ impl State {
     pub(crate) fn orphan_tasks(&mut self, key: &ObjectKey) -> Option<WorkloadId> {
         self.touch_service(key);
         let object = self.records.objects.remove(key)?;
-        self.directory.forget_key(key);
+        self.directory.write(OWNER).forget_key(key);
         self.index_namespace(key);
         let workload = object.workload?;
-        self.priority_index.forget(workload);
-        self.directory.forget(workload);
-        self.records.workloads.remove(&workload);
+        self.priority_index.write(OWNER).forget(workload);
+        self.directory.write(OWNER).forget(workload);
+        self.records.workloads.write(OWNER).remove(&workload);
         self.drop_workload_records(workload);
         self.index_terminating(key);
         let mut seats: BTreeSet<Arc<SeatId>> = BTreeSet::new();
@@ -194,9 +191,9 @@ impl State {
         let is_journaled = known.is_some_and(|known| known.changed() == at);
         task.set_changed(at);
         if known.is_none_or(|known| !known.shares_cold_with(task.as_ref())) {
-            self.task_index.share_cold(&mut task);
+            self.task_index.write(OWNER).share_cold(&mut task);
         }
-        let counts_changed = self.task_index.put(known, task.as_ref(), at);
+        let counts_changed = self.task_index.write(OWNER).put(known, task.as_ref(), at);
         // Its object may already be deleted.
         if counts_changed && self.workloads.contains_key(&task.as_ref().workload()) {
             self.journal.touch_object(at, task.as_ref().object());
@@ -216,7 +213,7 @@ impl State {
 
     /// Interns a shape for the tasks of its workload.
     pub(crate) fn share_shape(&mut self, shape: Shape) -> Arc<Shape> {
-        self.task_index.share_shape(shape)
+        self.task_index.write(OWNER).share_shape(shape)
     }
 
     pub(crate) fn drop_task(&mut self, id: TaskId) {
@@ -224,7 +221,7 @@ impl State {
             return;
         };
         let task = task.as_ref();
-        self.task_index.remove(task);
+        self.task_index.write(OWNER).remove(task);
         self.drop_mailbox(task.seat(), id);
         self.add_tombstone(RowKey::Task(id));
         self.add_seat_tombstone(
@@ -237,7 +234,9 @@ impl State {
     pub(crate) fn put_agent(&mut self, agent: Agent) {
         self.journal.touch_agent(self.records.index, agent.id);
         let known = self.records.agents.get(&agent.id);
-        self.directory.put_agent(known.map(AsRef::as_ref), &agent);
+        self.directory
+            .write(OWNER)
+            .put_agent(known.map(AsRef::as_ref), &agent);
         self.records.agents.insert(agent.id, Arc::new(agent));
     }
 
@@ -285,7 +284,9 @@ impl State {
         }
         let known = self.records.frameworks.get(&key);
         let known = known.map(AsRef::as_ref);
-        self.directory.put_framework(known, Some(&framework));
+        self.directory
+            .write(OWNER)
+            .put_framework(known, Some(&framework));
         self.records
             .frameworks
             .insert(key.clone(), Arc::new(framework));
@@ -306,7 +307,9 @@ impl State {
         self.close_probation(key);
         if let Some(framework) = self.records.frameworks.remove(key) {
             self.add_tombstone(RowKey::Framework(Arc::new(key.clone())));
-            self.directory.put_framework(Some(&framework), None);
+            self.directory
+                .write(OWNER)
+                .put_framework(Some(&framework), None);
             self.index_terminating(key);
         }
     }
@@ -314,7 +317,7 @@ impl State {
     fn index_terminating(&mut self, key: &ObjectKey) {
         if key.kind == "Framework" {
             let is_leaving = self.records.is_terminating(key);
-            self.directory.set_terminating(key, is_leaving);
+            self.directory.write(OWNER).set_terminating(key, is_leaving);
         }
     }
 
@@ -348,7 +351,7 @@ impl State {
         if ledger != self.drift {
             self.journal.touch_drift(self.records.index);
             self.records.drift = ledger;
-            self.directory.index_drift(&self.records);
+            self.directory.write(OWNER).index_drift(&self.records);
         }
     }
 }

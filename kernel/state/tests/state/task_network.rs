@@ -246,7 +246,7 @@ fn a_restored_cluster_avoids_the_addresses_of_lost_entries() {
     let agent = attach(&mut world);
     let backup = world.state.clone();
     launch_many(&mut world, agent, 300);
-    let lost = Vec::from_iter(world.state.task_addresses.clone());
+    let lost = Vec::from_iter((*world.state.task_addresses).clone());
     world.state = through_snapshot(&backup.restored_as("new", 1000, &[]));
     assert_eq!(world.state.task_network().id, backup.task_network().id);
     let newcomer = attach(&mut world);

@@ -1,5 +1,7 @@
 //! A restored cluster holds tasks that may already run elsewhere.
 
+use std::collections::BTreeMap;
+
 use kelson_model::id::{AgentId, Index, TaskId, WorkloadId};
 use kelson_model::request::{DeclareGone, FinishRestore};
 use kelson_model::task::TaskState;
@@ -15,8 +17,9 @@ use crate::support::world::{
 pub(crate) fn world_with_rows() -> World {
     let mut world = World::at(0);
     let mut records = Records::clone(&world.state);
-    let tasks = [(TaskId(98), 1_u32)].into_iter().collect();
-    records.unaccounted.insert(WorkloadId(99), tasks);
+    let rows = BTreeMap::from([(WorkloadId(99), BTreeMap::from([(TaskId(98), 1_u32)]))]);
+    // Only its owner can insert into this table, so it is decoded.
+    records.unaccounted = rmp_serde::from_slice(&rmp_serde::to_vec(&rows).unwrap()).unwrap();
     records.unfinished_restore = Some(Index(97));
     world.state = records.into();
     world
