@@ -20,6 +20,7 @@
 //! | Modules | Contents |
 //! |---|---|
 //! | `encoding` | the primitives and macros of the binary encoding |
+//! | `compat` | what older cluster versions do instead |
 //! | `reply`, `context`, [`object`], [`record`], `port_allocation`, `tasks` | stored values |
 //! | `state`, [`version`] | tables, derived indexes, the change journal |
 //! | [`placement`] | capacity, constraints, preemption victims, quotas |
@@ -44,6 +45,7 @@ pub mod authz;
 pub mod certificate_names;
 pub mod codec;
 pub mod command;
+mod compat;
 mod context;
 pub mod endpoints;
 mod entry;

@@ -24,6 +24,7 @@ use super::reservations::reconcile_reservations;
 use super::rollback::{mark_restored, pinned_release};
 use super::spec_diff::changed_fields;
 use super::volumes::{adopt_volumes, grow_volumes, orphan_volumes};
+use crate::compat;
 use crate::context::Context;
 use crate::object::{Object, Status};
 use crate::reply::refusal;
@@ -87,7 +88,7 @@ pub(crate) fn set_object(
         state.ensure_seat(seat);
     }
     let is_revert =
-        spec == accepted && !is_revived && (!is_new || !Feature::Releases.is_in(version));
+        spec == accepted && !is_revived && (!is_new || compat::creation_can_be_revert(version));
     let commits = desired.commits.get(..CommitRef::MAX_PER_CHANGE);
     let commits = commits.unwrap_or(&desired.commits);
     if is_changed && is_revert {
@@ -95,7 +96,7 @@ pub(crate) fn set_object(
     } else if is_changed || spec != accepted {
         // That includes a manual edit that git adopts.
         object.record_origin(version, context, GenerationCause::Commit);
-        if Feature::Releases.is_in(version) {
+        if state.has(Feature::Releases) {
             object.record_commits(previous, commits);
         }
         match (good, pinned) {

@@ -13,6 +13,7 @@ use kelson_model::spec::Spec;
 use kelson_model::workload_record::{GenerationCause, WorkloadRevision};
 
 use super::spec_diff::changed_fields;
+use crate::compat;
 use crate::context::Context;
 use crate::object::{Generation, Object};
 use crate::reply::refusal;
@@ -104,7 +105,6 @@ pub(crate) fn checked_target<'a>(
             )
         })
     };
-    let has_releases = state.has(Feature::Releases);
     let mut target = match to {
         UndoTarget::Previous => previous()?,
         UndoTarget::Stable if !is_rolling_out(state, object) => {
@@ -120,11 +120,13 @@ pub(crate) fn checked_target<'a>(
         }
         UndoTarget::Generation(number) => {
             let found = object.generation_of(number);
-            let found = found.filter(|_| has_releases || number != object.generation);
+            let found = found.filter(|_| {
+                !compat::excludes_undo_target(state.cluster_version, number, object.generation)
+            });
             found.ok_or_else(|| refused(&format!("it has no release {number}"), LIST_HINT))?
         }
     };
-    if has_releases {
+    if state.has(Feature::Releases) {
         let release = target.release();
         target = object.restore_point(release).unwrap_or(target);
         let is_explicit = matches!(to, UndoTarget::Generation(_));

@@ -15,6 +15,7 @@ use kelson_model::workload_record::{GenerationCause, GenerationInfo};
 use kelson_scheduler_api::RETAINED_GENERATIONS;
 
 use super::{Generation, Object, policy_history};
+use crate::compat::{self, RetentionCandidate};
 use crate::context::Context;
 
 /// How many of the newest releases are retained, and how many of those that an undo returns to.
@@ -195,8 +196,13 @@ impl Object {
         let mut kept = BTreeSet::from_iter(self.history.iter().skip(surplus).map(|it| it.number));
         kept.insert(self.good_generation);
         kept.extend(policy_history::pinned_generations(self));
-        if !Feature::Releases.is_in(cluster_version) {
-            kept.extend(self.retained_by_version_4());
+        let candidates = self.history.iter().rev().map(|it| RetentionCandidate {
+            number: it.number,
+            restores: it.restores(),
+            is_proven: it.info.is_some() && it.is_from_git() && !self.is_unproven(it),
+        });
+        if let Some(retained) = compat::retained_generations(cluster_version, candidates) {
+            kept.extend(retained);
         } else if self.workload.is_some() {
             let proven = self.proven_releases().take(RETAINED_RELEASES);
             kept.extend(proven.map(|it| it.number));
@@ -211,20 +217,6 @@ impl Object {
         self.history.retain(|it| kept.contains(&it.number));
     }
 
-    /// The last three proven commits and rollbacks, which members of cluster version 4 retain.
-    fn retained_by_version_4(&self) -> impl Iterator<Item = u64> {
-        let mut newest = u64::MAX;
-        let lineage = self.history.iter().rev().filter(move |it| {
-            let is_kept = it.number <= newest;
-            newest = newest.min(it.restores().unwrap_or(u64::MAX));
-            is_kept
-        });
-        lineage
-            .filter(|it| it.info.is_some() && it.is_from_git() && !self.is_unproven(it))
-            .take(3)
-            .map(|it| it.number)
-    }
-
     /// Records the origin of the newest generation.
     pub(crate) fn record_origin(
         &mut self,
@@ -232,10 +224,7 @@ impl Object {
         context: &Context,
         cause: GenerationCause,
     ) {
-        let needed = self
-            .workload
-            .map_or(Feature::Releases, |_| Feature::WorkloadRecords);
-        if !needed.is_in(cluster_version) {
+        if compat::omits_origin(cluster_version, self.workload.is_some()) {
             return;
         }
         if let Some(newest) = self.history.back_mut() {

@@ -20,6 +20,7 @@ use kelson_model::resources::Resources;
 use kelson_model::spec::Spec;
 
 use super::{Records, State};
+use crate::compat;
 use crate::object::Object;
 use crate::record::NamespaceRecord;
 use crate::reply::refusal;
@@ -85,16 +86,7 @@ impl NamespaceIndex {
 
 /// Reads a specification as every member of this cluster version does.
 fn read_spec(spec: &Spec, version: u32) -> Result<NamespaceSpec, String> {
-    for (pointer, name, feature) in [
-        ("/security", "security", Feature::TaskSecurity),
-        ("/network", "network", Feature::NetworkPolicy),
-        ("/security/grants", "/security/grants", Feature::Grants),
-        ("/maxLimits", "/maxLimits", Feature::Limits),
-    ] {
-        if !feature.is_in(version) && spec.pointer(pointer).is_some() {
-            return Err(format!("{name} needs cluster version {}", feature.since()));
-        }
-    }
+    compat::check_namespace_fields(version, spec)?;
     NamespaceSpec::from_spec(spec)
 }
 

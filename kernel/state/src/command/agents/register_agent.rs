@@ -3,15 +3,16 @@
 use std::sync::Arc;
 
 use imbl::OrdMap;
-use kelson_model::agent::{AgentDescription, AgentState, Devices};
+use kelson_model::agent::{AgentDescription, AgentState};
 use kelson_model::feature::Feature;
 use kelson_model::id::AgentId;
-use kelson_model::resources::{CustomResources, Resources};
+use kelson_model::resources::Resources;
 use kelson_model::session::SessionEnd;
 use kelson_model::time::ClusterTime;
 use serde::Deserialize;
 
 use super::session::{session_over, unknown_agent};
+use crate::compat;
 use crate::context::Context;
 use crate::lifecycle::{fill_reservations, update_health};
 use crate::record::Agent;
@@ -45,10 +46,7 @@ impl RegisterAgent {
     /// once they are supported.
     #[must_use]
     pub fn restricted_to(mut self, cluster_version: u32) -> Self {
-        if !Feature::CustomResources.is_in(cluster_version) {
-            self.description.devices = Devices::new();
-            self.description.resources.custom = CustomResources::default();
-        }
+        compat::restrict_description(cluster_version, &mut self.description);
         self
     }
 }

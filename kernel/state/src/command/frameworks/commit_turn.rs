@@ -20,6 +20,7 @@ use kelson_scheduler_api::{
 use serde::Deserialize;
 
 use super::call_framework;
+use crate::compat;
 use crate::context::Context;
 use crate::lifecycle::rollback::complete_automatic_rollback;
 use crate::lifecycle::{Launch, TaskMilestone, emit_task_events, forget, launch, order_stop};
@@ -166,18 +167,14 @@ pub(crate) fn apply(state: &mut State, context: &Context, command: &CommitTurn) 
             refusals.push(objection.row(0, RefusedOp::Demand));
         }
     }
-    let refusals = truncate_refusals(refusals);
+    let mut refusals = truncate_refusals(refusals);
+    compat::restrict_refusals(state.cluster_version, &mut refusals);
     // The reply to the proposer omits the details.
     let mut summaries = refusals.clone();
     for row in &mut summaries {
         row.details = RefusalDetails::default();
     }
-    let knows_details = state.has(Feature::RefusalDetails);
-    seat.refusals = Arc::new(if knows_details {
-        refusals
-    } else {
-        summaries.clone()
-    });
+    seat.refusals = Arc::new(refusals);
     state.put_seat(seat);
     Reply::Counted {
         refusals: summaries,

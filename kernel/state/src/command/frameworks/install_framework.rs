@@ -19,6 +19,7 @@ use kelson_model::volume::VOLUME;
 use serde::Deserialize;
 
 use super::commit_turn::pair_size;
+use crate::compat;
 use crate::context::Context;
 use crate::lifecycle::{
     bind_objects, finish_unordered_removals, is_terminating, kinds_of, objects_of,
@@ -426,14 +427,13 @@ pub(crate) fn apply_failure(
     Ok(context.done(None))
 }
 
-/// Records that the active component is failing, or clears that. It hides no other failure. Before
-/// cluster version 3 it applies only during a probation.
+/// Records that the active component is failing, or clears that. It hides no other failure.
 fn record_failing(state: &mut State, context: &Context, command: &FailFramework) {
     let Some(known) = state.frameworks.get(&command.key).map(Arc::clone) else {
         return;
     };
-    let applies = (state.has(Feature::FailingFrameworks)
-        || state.probations.contains_key(&command.key))
+    let is_on_probation = state.probations.contains_key(&command.key);
+    let applies = !compat::ignores_component_failure(state.cluster_version, is_on_probation)
         && known.component.as_ref() == Some(&command.component)
         && (known.fault.is_none() || known.cause == FrameworkFailureCause::Failing);
     if applies && command.reason.is_empty() {

@@ -2,9 +2,9 @@
 
 use std::sync::Arc;
 
-use kelson_model::feature::Feature;
 use kelson_model::object::ObjectKey;
 
+use crate::compat;
 use crate::context::Context;
 use crate::record::AcmeRecord;
 use crate::reply::Reply;
@@ -27,11 +27,9 @@ pub(crate) fn apply(state: &mut State, context: &Context, command: &RecordAcme) 
     let before = state.acme.get(owner).and_then(|it| it.certificate.as_ref());
     let after = record.as_ref().and_then(|it| it.certificate.as_ref());
     if let Some(issued) = after.filter(|_| after != before) {
-        let route = owner
-            .name
-            .split_once('.')
-            .filter(|_| state.has(Feature::CertificateEvents));
-        let name = route.map_or(&*owner.name, |it| it.0);
+        let route = owner.name.split_once('.').map_or(&*owner.name, |it| it.0);
+        let name =
+            compat::certificate_event_name(state.cluster_version, &owner.name).unwrap_or(route);
         let owner = &ObjectKey::new(&owner.kind, owner.namespace.clone(), name);
         let message = format!(
             "{owner} has a new certificate, valid until {}",

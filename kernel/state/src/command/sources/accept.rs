@@ -21,6 +21,7 @@ use super::report_source::with_source_prefix;
 use super::set_override::expire_overrides;
 use crate::access_scope::AccessScope;
 use crate::command::ClientCommand;
+use crate::compat;
 use crate::context::Context;
 use crate::lifecycle::{
     check_source_count, delete_unused_frameworks, deletion_blocker, remove_object, rename,
@@ -264,15 +265,12 @@ pub(crate) fn apply(
     overrides
         .retain(|it| !matches!(&it.order, Order::Approve(plan) if command.released.contains(plan)));
     let has_confirmed = |is: fn(&HoldReason) -> bool| used.iter().any(|it| is(&it.reason));
-    let takes_selection = match state.has(Feature::SourceTracking) {
-        // At a pinned or promoted revision, a new selection is held until it is confirmed.
-        true => {
-            source.selection.is_none()
-                || source.pin(context.wall).is_none()
-                || has_confirmed(HoldReason::is_destructive)
-        }
-        false => state.has(Feature::SourceSelections) && (is_new || is_confirmed),
-    };
+    // At a pinned or promoted revision, a new selection is held until it is confirmed.
+    let takes_selection = source.selection.is_none()
+        || source.pin(context.wall).is_none()
+        || has_confirmed(HoldReason::is_destructive);
+    let takes_selection = compat::takes_selection(state.cluster_version, is_new, is_confirmed)
+        .unwrap_or(takes_selection);
     let selection = match takes_selection {
         true => state.selection(&command.source),
         false => source.selection.clone(),

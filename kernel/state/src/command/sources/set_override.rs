@@ -16,6 +16,7 @@ use super::override_checks::{
 use super::roles;
 use crate::access_scope::AccessScope;
 use crate::command::ClientCommand;
+use crate::compat;
 use crate::context::Context;
 use crate::reply::{Reply, refusal};
 use crate::state::{State, binding_denial};
@@ -53,9 +54,8 @@ pub(crate) fn apply(
         .position(|it| order.replaces(&it.order));
     let before = before.map(|place| record.overrides.remove(place));
     let by_team = command.by_team && state.has(Feature::TeamOperators);
-    let is_checked = state.has(Feature::SourceTracking);
     let binds = |it: &&Override| {
-        it.binds_team() && (is_checked || !matches!(it.order, Order::Suspend(Some(_))))
+        it.binds_team() && !compat::team_may_change(state.cluster_version, &it.order)
     };
     if let Some(binding) = before.as_ref().filter(|it| by_team && binds(it)) {
         return Err(binding_denial(source, binding));
@@ -63,14 +63,14 @@ pub(crate) fn apply(
     let mut protected = Vec::new();
     let (outcome, order, message) = match (command.lifts, before) {
         (true, Some(before)) => {
-            if is_checked {
+            if state.has(Feature::SourceTracking) {
                 check_seen(command, &before)?;
-            }
-            match order {
-                _ if command.anyway || !is_checked => {}
-                Order::Pin(pinned) => check_unpin(&record, pinned, context.wall)?,
-                Order::Suspend(_) => protected = protected_changes(state, context.wall),
-                Order::Promote(_) | Order::Approve(_) => {}
+                match order {
+                    _ if command.anyway => {}
+                    Order::Pin(pinned) => check_unpin(&record, pinned, context.wall)?,
+                    Order::Suspend(_) => protected = protected_changes(state, context.wall),
+                    Order::Promote(_) | Order::Approve(_) => {}
+                }
             }
             if matches!(order, Order::Pin(_)) {
                 (record.rolled_back.iter_mut()).for_each(|it| it.is_under_pin = false);

@@ -1,13 +1,13 @@
 //! Records an agent's task status updates. Each (task, sequence) is applied once, and a terminal
 //! state is final.
 
-use kelson_model::feature::Feature;
 use kelson_model::id::{AgentId, TaskId};
-use kelson_model::task::{CheckState, ExitCause, TaskState, TaskStatus};
+use kelson_model::task::{CheckState, TaskState, TaskStatus};
 use kelson_model::time::ClusterTime;
 use serde::Deserialize;
 
 use crate::command::agents::session::reject_stale_incarnation;
+use crate::compat;
 use crate::context::Context;
 use crate::lifecycle::{
     TaskMilestone, emit_task_events, finish_volume_creation, record_restarts, terminate_task,
@@ -31,16 +31,8 @@ impl RecordStatuses {
     /// Strips the exit causes and restarts that this cluster version does not support.
     #[must_use]
     pub fn restricted_to(mut self, cluster_version: u32) -> Self {
-        if !Feature::Restarts.is_in(cluster_version) {
-            self.statuses.iter_mut().for_each(|it| it.restarts = None);
-        }
-        let statuses = self.statuses.iter_mut();
-        for exit in statuses.filter_map(|status| status.exit.as_mut()) {
-            if !Feature::MachineUnfit.is_in(cluster_version)
-                && exit.cause == Some(ExitCause::MachineUnfit)
-            {
-                exit.cause = None;
-            }
+        for status in &mut self.statuses {
+            compat::restrict_status(cluster_version, status);
         }
         self
     }
