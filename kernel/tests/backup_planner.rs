@@ -20,7 +20,7 @@ use kelson_scheduler_api::Op;
 use kelson_state::command::{AdvanceVolumes, Command};
 use serde_json::json;
 
-use self::world::{World, desired, keeper, ns, service, spec, with_volume};
+use self::world::{World, desired, ns, service, spec, volume_agent, with_volume};
 
 #[path = "../state/tests/state/support/world.rs"]
 #[expect(dead_code, reason = "shared with the tests of the state")]
@@ -44,13 +44,13 @@ struct Leader {
 impl Leader {
     /// A Service whose two slots are backed up hourly.
     fn new() -> Self {
-        let (mut world, mut node) = (World::new(), keeper(4, 1024));
+        let (mut world, mut node) = (World::new(), volume_agent(4, 1024));
         node.attributes.extend(NODE.map(|it| it.advertised()));
         let (agent, mut db) = (world.attach(node), with_volume(spec("a", 2), 1));
         world.serve(&service("db"), db.clone());
         for slot in 0..2 {
             let task = world.launch(&service("db"), slot, agent);
-            world.say(task, TaskState::Running);
+            world.report_state(task, TaskState::Running);
         }
         db["volumes"][0]["backup"] = json!({"store": "offsite", "schedule": "@hourly"});
         world.serve(&service("db"), db);
@@ -139,7 +139,7 @@ impl Leader {
         world.done(Command::AdvanceVolumes(AdvanceVolumes::Stop(id)));
         let tasks = world.state.tasks_of_slots(&[(service("db"), 0)]);
         for task in Vec::from_iter(tasks.into_iter().map(|it| it.id())) {
-            world.say(task, TaskState::Killed);
+            world.report_state(task, TaskState::Killed);
         }
         world.done(Command::AdvanceVolumes(AdvanceVolumes::Switch(id)));
     }
@@ -204,7 +204,7 @@ fn a_scheduled_backup_follows_that_of_its_own_dependency() {
     world.serve(&names, dependency.clone());
     let agent = *world.state.agents.keys().next().unwrap();
     let task = world.launch(&names, 2, agent);
-    world.say(task, TaskState::Running);
+    world.report_state(task, TaskState::Running);
     dependency["volumes"][0]["backup"] = json!({"store": "offsite", "schedule": "manual"});
     world.serve(&names, dependency);
     let mut owner = desired(&service("db"), world.object(&service("db")).spec.value());
@@ -262,7 +262,7 @@ fn a_failed_request_is_repeated_only_after_a_change() {
     }));
     assert_eq!(leader.run_at(1, &["0"]), "0 1 expire");
     assert_eq!(leader.run_at(30, &[]), "");
-    leader.world.set_by_hand(
+    leader.world.set_manually(
         &service("db"),
         "/spec/volumes/0/backup/timeout",
         json!("9h"),
@@ -497,7 +497,7 @@ fn another_agent_gets_the_secrets_of_a_task_only_while_it_tests() {
     let mut leader = Leader::new();
     leader.run_at(60, &[]);
     leader.fill_node();
-    let mut node = keeper(4, 1024);
+    let mut node = volume_agent(4, 1024);
     node.name = "spare".to_owned();
     node.attributes.extend(NODE.map(|it| it.advertised()));
     let spare = leader.world.attach(node);

@@ -1,5 +1,5 @@
-//! Damaged bytes: whatever is cut off or changed of a golden, reading ends with an answer, and
-//! takes no more memory than the bytes can account for.
+//! Damaged bytes: decoding any truncated or modified golden returns a result, and allocates no
+//! more memory than its size accounts for.
 #![expect(clippy::unwrap_used, clippy::indexing_slicing, reason = "tests")]
 
 use std::alloc::{GlobalAlloc, Layout, System};
@@ -7,14 +7,14 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 
 use kelson_state::codec::{Chunk, SnapshotDecoder, TABLES, decode_entry, decode_reply};
 
-/// Counts what is taken at once.
+/// Tracks peak memory use.
 struct Counting;
 
 static TAKEN: AtomicUsize = AtomicUsize::new(0);
 static MOST: AtomicUsize = AtomicUsize::new(0);
 
 #[expect(unsafe_code, reason = "a test that counts what is allocated")]
-// SAFETY: every call goes to the system's allocator as it came.
+// SAFETY: every call is forwarded unchanged to the system allocator.
 unsafe impl GlobalAlloc for Counting {
     unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
         let now = TAKEN.fetch_add(layout.size(), Ordering::Relaxed) + layout.size();
@@ -32,12 +32,12 @@ unsafe impl GlobalAlloc for Counting {
 #[global_allocator]
 static COUNTING: Counting = Counting;
 
-/// What reading may take at once: a fixed part, and so much for each byte.
+/// The peak memory that decoding may use: a fixed part, and an amount for each byte.
 const FIXED: usize = 256 << 10;
 const PER_BYTE: usize = 1 << 10;
 
-/// The most that is held while this runs, beside what was held before.
-fn most_taken(run: impl FnOnce()) -> usize {
+/// The peak memory that this allocates.
+fn peak_memory(run: impl FnOnce()) -> usize {
     let before = TAKEN.load(Ordering::Relaxed);
     MOST.store(before, Ordering::Relaxed);
     run();
@@ -48,10 +48,10 @@ fn unhex(hex: &str) -> Vec<u8> {
     hex::decode(hex).unwrap()
 }
 
-/// Reads every truncation, every flip of a bit, every byte set to its highest, and strange ends.
+/// Decodes every truncation, bit flip and byte set to its maximum, and malformed endings.
 fn damage(good: &[u8], read: impl Fn(&[u8])) {
     let read = |bytes: &[u8]| {
-        let taken = most_taken(|| read(bytes));
+        let taken = peak_memory(|| read(bytes));
         let bound = FIXED + PER_BYTE * bytes.len();
         assert!(
             taken <= bound,
@@ -73,7 +73,7 @@ fn damage(good: &[u8], read: impl Fn(&[u8])) {
         read(&bad);
         bad[place] = good[place];
     }
-    // A number as large as there is, at every place.
+    // The largest number, at every offset.
     let huge = [0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 1];
     for place in 0..good.len() {
         let mut bad = good[..place].to_vec();
@@ -83,9 +83,9 @@ fn damage(good: &[u8], read: impl Fn(&[u8])) {
     }
 }
 
-/// One test, since what is allocated is counted for the whole process.
+/// One test, because allocations are counted for the whole process.
 #[test]
-fn damaged_goldens_are_refused_or_read_without_panic_and_within_bounds() {
+fn damaged_goldens_are_rejected_or_decoded_without_panic_and_with_bounded_memory() {
     for line in concat!(
         include_str!("state/codec/golden/entries.hex"),
         include_str!("state/codec/golden/unreleased-entries.hex")
@@ -95,7 +95,7 @@ fn damaged_goldens_are_refused_or_read_without_panic_and_within_bounds() {
         let good = unhex(line.rsplit(' ').next().unwrap());
         decode_entry(&good).unwrap();
         damage(&good, |bytes| drop(decode_entry(bytes)));
-        // An entry that ends early or goes on is never one.
+        // A truncated entry, or one with trailing bytes, is never valid.
         for cut in 0..good.len() {
             assert!(decode_entry(&good[..cut]).is_err(), "{line} cut at {cut}");
         }
@@ -112,7 +112,7 @@ fn damaged_goldens_are_refused_or_read_without_panic_and_within_bounds() {
     .lines();
     let all: Vec<Chunk> = lines.map(chunk).collect();
     for whole in &all {
-        // Only what a table refers to has to be there before it.
+        // A table needs only the tables that it references.
         let newest = |table: u32| all.iter().rfind(|chunk| chunk.table == table);
         let before = [7, 10].into_iter().filter(|table| *table < whole.table);
         let needed: Vec<&Chunk> = before.filter_map(newest).collect();

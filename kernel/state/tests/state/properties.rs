@@ -1,4 +1,4 @@
-//! What holds after every entry, whatever came before.
+//! Properties that hold after every entry of any log.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -17,8 +17,8 @@ use proptest::test_runner::TestRunner;
 use crate::support::generator::{Applied, run, steps};
 use crate::support::world::{is_unchanged, through_snapshot};
 
-/// Whether every agent has what its tasks hold, and no port is held twice. An agent that came back
-/// smaller may hold more than it has, but is given nothing.
+/// Checks that no agent is oversubscribed and no port is allocated twice. An agent that returned
+/// with less capacity may be oversubscribed, but gets no new tasks.
 fn assert_not_oversubscribed(one: &Applied) {
     for agent in one.after.agents.values() {
         let before = one
@@ -90,7 +90,7 @@ fn assert_tasks_go_forward(one: &Applied) {
     }
 }
 
-/// Tasks of a workload that is no more were asked to end; nobody holds what belongs to nobody.
+/// The tasks of a deleted workload have stop orders, and no resource is leaked.
 fn assert_nothing_is_left_behind(state: &State) {
     for task in state.tasks.iter() {
         match state.object_of(task.workload()) {
@@ -148,7 +148,7 @@ fn is_refused(reply: &Reply) -> bool {
     matches!(reply, Reply::Refused(_) | Reply::Void { .. })
 }
 
-/// Whether the client's answer was known before, so that nothing was done.
+/// Whether the reply was already cached, so that nothing was applied.
 fn is_repeated(one: &Applied) -> bool {
     one.entry.client.as_ref().is_some_and(|(client, sequence)| {
         let known = one.before.clients.get(client);
@@ -185,7 +185,7 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(48))]
 
     #[test]
-    fn every_entry_leaves_the_invariants_whole(steps in steps(60)) {
+    fn every_entry_preserves_the_invariants(steps in steps(60)) {
         for one in run(&steps) {
             let hashed = one.after.hashed_from(&one.before.hashed());
             prop_assert_eq!(hashed.hash(), one.after.hash(), "after {:?}", one.entry);
@@ -205,7 +205,7 @@ proptest! {
     }
 
     #[test]
-    fn what_is_refused_or_void_changes_nothing_but_index_and_time(steps in steps(60)) {
+    fn a_refused_or_aborted_entry_changes_nothing_but_index_and_time(steps in steps(60)) {
         for one in run(&steps).iter().filter(|one| is_refused(&one.reply)) {
             let entry = Entry { client: None, ..one.entry.clone() };
             let mut state = one.before.clone();
@@ -254,7 +254,7 @@ proptest! {
     }
 
     #[test]
-    fn a_group_is_accepted_or_refused_whole(steps in steps(60)) {
+    fn a_group_is_accepted_or_refused_atomically(steps in steps(60)) {
         for one in run(&steps) {
             let (Command::CommitTurn(turn), Reply::Counted { refusals, .. }) = (&one.entry.command, &one.reply) else {
                 continue;
@@ -280,7 +280,7 @@ proptest! {
     }
 
     #[test]
-    fn a_repeated_entry_of_a_client_is_answered_alike_and_done_once(steps in steps(60)) {
+    fn a_repeated_entry_of_a_client_gets_the_same_reply_and_is_applied_once(steps in steps(60)) {
         for one in run(&steps).iter().filter(|one| one.entry.client.is_some()) {
             let Some((client, sequence)) = &one.entry.client else { continue };
             if one.after.clients[client].sequence != *sequence {
@@ -305,9 +305,9 @@ proptest! {
     }
 }
 
-/// The promises above would hold of entries that do nothing.
+/// The properties above would also hold for entries that do nothing.
 #[test]
-fn random_entries_reach_what_the_promises_are_about() {
+fn random_entries_reach_the_cases_that_the_properties_cover() {
     let mut runner = TestRunner::deterministic();
     let mut seen: BTreeMap<&str, usize> = BTreeMap::new();
     for _ in 0..96 {

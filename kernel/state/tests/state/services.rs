@@ -200,11 +200,11 @@ fn endpoints_on_lost_agents_get_traffic_only_while_there_is_no_alternative() {
         world.launch(&web, 1, agents[1]),
     ];
     assert!(explained(&world, &web).contains("2 starting"));
-    world.say(tasks[0], TaskState::Running);
+    world.report_state(tasks[0], TaskState::Running);
     world.set_agent(agents[0], AgentState::Unreachable);
     assert!(explained(&world, &web).contains("EndpointsUnreachable"));
     assert_eq!(ready(&world), [0]);
-    world.say(tasks[1], TaskState::Running);
+    world.report_state(tasks[1], TaskState::Running);
     assert_eq!(ready(&world), [0, 1]);
     world.set_agent(agents[1], AgentState::Unreachable);
     assert_eq!(ready(&world), [0, 1]);

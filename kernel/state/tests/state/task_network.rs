@@ -21,8 +21,8 @@ use kelson_state::report::object_status;
 use serde_json::{Value, json};
 
 use crate::support::world::{
-    SOURCE, World, desired, install, keeper, launch, ns, service, service_in, spec,
-    through_snapshot, with_ports, with_volume,
+    SOURCE, World, desired, install, launch, ns, service, service_in, spec, through_snapshot,
+    volume_agent, with_ports, with_volume,
 };
 
 fn world() -> World {
@@ -42,7 +42,7 @@ fn container(aliases: &[&str]) -> Value {
 }
 
 fn attach(world: &mut World) -> AgentId {
-    let mut node = keeper(1000, 1 << 20);
+    let mut node = volume_agent(1000, 1 << 20);
     node.address = "192.168.0.1".to_owned();
     node.attributes
         .extend(Capability::ALL.iter().map(Capability::advertised));
@@ -100,7 +100,7 @@ fn containers_of_a_new_cluster_get_addresses_and_a_group_shares_one() {
     let view = service_view(&world.state, &world.object(&service("web")));
     assert!(address.is_some() && view.virtual_ip.is_some() && view.problems.is_empty());
     assert_eq!(view.endpoints[0].task_address, address);
-    world.say(first, TaskState::Finished);
+    world.report_state(first, TaskState::Finished);
     world.serve(&service("process"), spec("a", 1));
     world.launch(&service("process"), 0, agent);
     assert!(world.state.task_addresses.is_empty());
@@ -151,7 +151,7 @@ fn turning_addresses_on_moving_the_range_and_turning_them_off_touch_no_task() {
             (world.task(task).assignment, world.state.task_address(task)),
             (1, address)
         );
-        world.say(task, TaskState::Finished);
+        world.report_state(task, TaskState::Finished);
     }
     assert!(world.state.block_leases.is_empty() && world.state.services.is_empty());
 }
@@ -169,7 +169,7 @@ fn blocks_follow_demand_and_a_full_range_is_a_node_condition() {
             .all(|it| world.the_agent(*it).lacks_addresses())
     );
     for task in (100..=502).map(TaskId) {
-        world.say(task, TaskState::Finished);
+        world.report_state(task, TaskState::Finished);
     }
     for agent in [busy, late] {
         assert!(
@@ -329,8 +329,8 @@ fn a_slot_with_a_volume_keeps_its_host_port_while_others_come_and_go() {
     world.serve(&service("api"), plain);
     let ports = ["db", "api", "api", "api", "api", "db"].map(|name| {
         let task = world.launch(&service(name), 0, agent);
-        world.say(task, TaskState::Running);
-        world.say(task, TaskState::Finished);
+        world.report_state(task, TaskState::Running);
+        world.report_state(task, TaskState::Finished);
         world.task(task).ports["a"] - 20_000
     });
     // The last port is left to the agent while another is free.
@@ -347,7 +347,7 @@ fn one_number_serves_tcp_and_udp() {
     let task = world.launch(&service("dns"), 0, agent);
     assert_eq!(world.seen(task).port_numbers(), [20_001; 2]);
     assert_eq!(world.the_agent(agent).free_ports(), 3);
-    world.say(task, TaskState::Finished);
+    world.report_state(task, TaskState::Finished);
     assert_eq!(world.the_agent(agent).free_ports(), 4);
 }
 
@@ -383,7 +383,7 @@ fn a_headless_workload_across_rootless_nodes_is_degraded() {
     let [alone, split] = [0, 1].map(|slot| {
         let agent = attach(&mut world);
         let task = world.launch(&key, slot, agent);
-        world.say(task, TaskState::Running);
+        world.report_state(task, TaskState::Running);
         object_status(&world.state, &world.object(&key))
     });
     assert_eq!(

@@ -16,14 +16,14 @@ use crate::allocator::gangs::{offers, want_such};
 use crate::allocator::priorities::allow;
 use crate::leader::Leader;
 use crate::support::world::{
-    World, demand, launch, machine, seat, service, service_in, spec, through_snapshot,
+    World, demand, launch, node_description, seat, service, service_in, spec, through_snapshot,
 };
 
 /// An agent with these GPUs.
 fn with_gpus(ids: &[&str]) -> AgentDescription {
     let ids = ids.iter().map(|id| (*id).to_owned()).collect();
     let devices = Devices::from([("gpus".to_owned(), ids)]);
-    let plain = machine(8, 1024);
+    let plain = node_description(8, 1024);
     AgentDescription {
         resources: plain.resources.clone().with_devices(&devices),
         devices,
@@ -84,7 +84,7 @@ fn a_device_belongs_to_one_task_until_that_has_ended() {
         refusal(&mut world, "one", agent),
         "not enough free capacity on the agent"
     );
-    world.say(pair, TaskState::Failed);
+    world.report_state(pair, TaskState::Failed);
     let next = world.launch(&service("one"), 1, agent);
     assert_eq!(given(&world, next), ["b"]);
 }
@@ -142,7 +142,7 @@ fn why_names_what_is_missing() {
         assert_eq!(explanation.reason, "NoRoom");
         assert!(explanation.message.contains(why), "{}", explanation.message);
     };
-    world.attach(machine(8, 1024));
+    world.attach(node_description(8, 1024));
     is_reported(
         &world,
         "waits: no agent has gpus; add an agent that has gpus",
@@ -157,7 +157,7 @@ fn why_names_what_is_missing() {
         &world,
         "none of 2 agents has enough free capacity; the most free has 0 cpus",
     );
-    world.say(large, TaskState::Finished);
+    world.report_state(large, TaskState::Finished);
     world.launch(&service("one"), 1, agent);
     is_reported(&world, "waits: no gpus are free: 2 of 2 are taken");
 }
@@ -194,7 +194,10 @@ fn an_agent_reports_only_what_the_cluster_version_supports() {
     };
     assert!(register.is_supported_by(2) && !register.is_supported_by(1));
     assert_eq!(register.clone().restricted_to(2), register);
-    assert_eq!(register.restricted_to(1).description, machine(8, 1024));
+    assert_eq!(
+        register.restricted_to(1).description,
+        node_description(8, 1024)
+    );
 }
 
 /// Attaches an agent again, with these gpus.
@@ -233,7 +236,7 @@ proptest! {
                 let live = live.filter(|task| !task.state().is_terminal());
                 let live: Vec<TaskId> = live.map(|task| task.id()).collect();
                 if let Some(place) = usize::from(pick).checked_rem(live.len()) {
-                    world.say(live[place], TaskState::Failed);
+                    world.report_state(live[place], TaskState::Failed);
                 }
             } else {
                 let some = &["a", "b", "c"][..usize::from(pick % 4)];

@@ -132,7 +132,7 @@ fn a_latecomer_gets_its_share_of_what_comes_free() {
         if leader.world.live_in("b") == 6 {
             break;
         }
-        leader.world.say(task, TaskState::Finished);
+        leader.world.report_state(task, TaskState::Finished);
         run(&mut leader, u32::MAX);
     }
     assert_eq!(

@@ -15,7 +15,7 @@ use serde_json::{Value, json};
 
 use crate::allocator::priorities::{allow, ranked};
 use crate::leader::Leader;
-use crate::support::world::{counted, demand, keeper, launch, seat, service_in, template};
+use crate::support::world::{counted, demand, launch, seat, service_in, template, volume_agent};
 
 /// The size of the gang, and the time until which capacity may be reserved for it.
 pub(crate) fn gang(min: u32, until: u64) -> Option<GangSpec> {
@@ -145,7 +145,7 @@ fn free_capacity_is_reserved_for_a_gang_until_it_suffices() {
     let until = leader.world.now.0 + 5000;
     let task = one_in_the_way(&mut leader, until);
     assert_eq!(offers(&mut leader), "");
-    leader.world.say(task, TaskState::Finished);
+    leader.world.report_state(task, TaskState::Finished);
     assert_eq!(offers(&mut leader), "a: 4");
 }
 
@@ -214,7 +214,7 @@ fn capacity_is_reserved_for_the_highest_priority_regardless_of_arrival() {
     leader.settle();
     want_such(&mut leader, "other", ranked(1, 1), 1, None);
     assert_eq!(offers(&mut leader), "");
-    leader.world.say(task, TaskState::Finished);
+    leader.world.report_state(task, TaskState::Finished);
     assert_eq!(offers(&mut leader), "urgent: 4");
 }
 
@@ -240,7 +240,7 @@ fn nothing_is_reserved_for_a_gang_whose_constraints_leave_it_too_few_places() {
     for constraint in constraints {
         let mut leader = Leader::new();
         for name in ["m0", "m1"] {
-            let mut description = keeper(2, 1024);
+            let mut description = volume_agent(2, 1024);
             description.name = name.to_owned();
             leader.world.attach(description);
         }
@@ -269,7 +269,7 @@ fn an_agent_that_is_emptied_keeps_what_is_reserved_there_for_its_owner() {
     leader.world.serve(&busy, template("a", 1000, 1));
     let tasks = [0, 1].map(|slot| leader.world.launch(&busy, slot, agent));
     leader.settle();
-    leader.world.say(tasks[0], TaskState::Finished);
+    leader.world.report_state(tasks[0], TaskState::Finished);
     want(&mut leader, "a", 2, 1, gang(1, u64::MAX));
     leader.settle();
     want(&mut leader, "b", 1, 1, None);
@@ -375,7 +375,7 @@ impl Scene {
         let (over, running): (Vec<_>, Vec<_>) = running.partition(|(_, end)| *end <= self.step);
         self.running = running;
         for (task, _) in over {
-            self.leader.world.say(task, TaskState::Finished);
+            self.leader.world.report_state(task, TaskState::Finished);
         }
         let mut started = BTreeMap::new();
         for _ in 0..50 {

@@ -67,7 +67,7 @@ fn a_limit_covers_all_child_namespaces_and_is_named_in_a_refusal() {
     );
     assert_eq!(try_launch(&mut world, &data, 0, agent), None);
     assert!(through_snapshot(&world.state) == world.state);
-    world.say(first, TaskState::Finished);
+    world.report_state(first, TaskState::Finished);
     assert_eq!(try_launch(&mut world, &checkout, 1, agent), None);
 }
 
@@ -120,7 +120,7 @@ fn a_namespace_exists_while_it_has_objects_or_a_manifest_declares_it() {
     let prune = ["api", "web"].map(|name| service_in("shop/checkout", name));
     world.commit(Vec::new(), prune.to_vec());
     is_there(&world, &["data", "shop", "shop/checkout"]);
-    world.say(task, TaskState::Killed);
+    world.report_state(task, TaskState::Killed);
     is_there(&world, &["data"]);
     world.commit(Vec::new(), vec![declaring("data")]);
     is_there(&world, &[]);
@@ -133,14 +133,14 @@ fn a_limit_filled_by_orphaned_volumes_is_reported() {
     let key = service_in("shop/data", "db");
     world.serve(&key, with_volume(spec("a", 1), 200));
     let task = world.launch(&key, 0, agent);
-    world.say(task, TaskState::Running);
+    world.report_state(task, TaskState::Running);
     declare(&mut world, "shop", json!({"limit": {"disk": "300Mi"}}));
     let shape = Resources::new(MilliCpus(0), Bytes(0), Bytes(200 << 20));
     let why = |world: &World| explain_quota(&world.state, &ns("shop"), &shape).unwrap();
     let full = why(&world).message;
     assert!(full.ends_with("a task needs 200Mi disk"), "{full}");
     world.commit(Vec::new(), vec![key]);
-    world.say(task, TaskState::Killed);
+    world.report_state(task, TaskState::Killed);
     let text_line = format!("{full}; orphaned volumes use 200Mi of that: ");
     let message = why(&world).message;
     assert!(message.starts_with(&text_line), "{message}");
@@ -151,11 +151,11 @@ fn a_manual_change_applies_and_is_drift_and_an_empty_one_is_refused() {
     let mut world = World::new();
     declare(&mut world, "shop", json!({"weight": 2}));
     let shop = declaring("shop");
-    world.set_by_hand(&shop, "/spec/weight", json!(3));
+    world.set_manually(&shop, "/spec/weight", json!(3));
     assert_eq!(world.state.weight_of("shop"), 3);
     assert_eq!(world.object(&shop).sync().to_string(), "OutOfSync");
     for (path, value) in [("/spec/weight", json!(0)), ("/spec/limit", json!("much"))] {
-        let refusal = refused(world.set_by_hand(&shop, path, value));
+        let refusal = refused(world.set_manually(&shop, path, value));
         assert_eq!(refusal.code, Code::UnsettableField);
     }
     let weigh = |path: &str| {
@@ -180,7 +180,7 @@ fn a_manual_guarantee_cannot_exceed_the_available_amount_and_an_excess_may_be_lo
         declare(&mut world, path, sure(cpus));
     }
     let set = |world: &mut World, path: &str, cpus: &str| {
-        world.set_by_hand(&declaring(path), "/spec/guarantee/cpus", json!(cpus))
+        world.set_manually(&declaring(path), "/spec/guarantee/cpus", json!(cpus))
     };
     let message =
         "namespace shop is guaranteed 10 cpus, but the guarantees within it total 11 cpus";
@@ -188,7 +188,7 @@ fn a_manual_guarantee_cannot_exceed_the_available_amount_and_an_excess_may_be_lo
     assert!(refusal.message.ends_with(message), "{refusal}");
     assert_eq!(refusal.code, Code::UnsettableField);
     refused(set(&mut world, "shop", "9"));
-    refused(world.set_by_hand(&declaring("shop"), "/spec/limit", json!({"cpus": "9"})));
+    refused(world.set_manually(&declaring("shop"), "/spec/limit", json!({"cpus": "9"})));
     // As another source may, which knows nothing of these.
     declare(&mut world, "shop/c", sure("3"));
     refused(set(&mut world, "shop/c", "4"));
@@ -279,7 +279,7 @@ proptest! {
                 2 => {
                     let live = world.state.live_tasks_of(world.workload(key)).next();
                     if let Some(task) = live.map(|task| task.id()) {
-                        world.say(task, TaskState::Finished);
+                        world.report_state(task, TaskState::Finished);
                     }
                 }
                 _ => declare(&mut world, PATHS[place], limit(cpus)),

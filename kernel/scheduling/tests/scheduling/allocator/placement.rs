@@ -14,15 +14,15 @@ use serde_json::{Value, json};
 
 use crate::leader::{Leader, offered};
 use crate::support::world::{
-    alone, component, counted, demand, install, keeper, kind, launch, ns, seat, service,
-    service_in, spec, with_volume,
+    alone, component, counted, demand, install, kind, launch, ns, seat, service, service_in, spec,
+    volume_agent, with_volume,
 };
 
 /// Agents `m0`, `m1`, … of four CPUs in these zones; an empty name means no zone.
 fn with_zones(zones: &[&str]) -> Leader {
     let mut leader = Leader::new();
     for (at, zone) in zones.iter().enumerate() {
-        let mut description = keeper(4, 4096);
+        let mut description = volume_agent(4, 4096);
         description.name = format!("m{at}");
         if !zone.is_empty() {
             let zone = ("zone".to_owned(), (*zone).to_owned());
@@ -344,7 +344,7 @@ fn a_slot_with_a_volume_counts_where_that_is_whatever_becomes_of_its_task() {
     let others = BTreeMap::from([(1, 1), (2, 1)]);
     want(&mut leader, web("a"), some(4));
     assert_eq!(by_agent(&mut leader), others);
-    leader.world.say(task, TaskState::Failed);
+    leader.world.report_state(task, TaskState::Failed);
     want(&mut leader, web("a"), some(5));
     assert_eq!(by_agent(&mut leader), others, "its next task goes there");
     want(&mut leader, web("b"), some(4));

@@ -34,7 +34,7 @@ fn a_port_conflict_does_not_count_as_an_attempt() {
     let ported = with_ports(spec("a", 1), json!([{"name": "http"}]));
     world.serve(&service("web"), ported);
     let first = world.launch(&service("web"), 0, agent);
-    world.say(first, TaskState::Failed);
+    world.report_state(first, TaskState::Failed);
     for refusals in 0..3 {
         let task = world.launch(&service("web"), 0, agent);
         let found = world.task(task);
@@ -54,7 +54,7 @@ fn a_port_conflict_does_not_count_as_an_attempt() {
     }
     let ran = world.launch(&service("web"), 0, agent);
     assert_eq!(world.task(ran).attempts, 2);
-    world.say(ran, TaskState::Failed);
+    world.report_state(ran, TaskState::Failed);
     let next = world.launch(&service("web"), 0, agent);
     let next = world.task(next);
     assert_eq!((next.attempts, next.refusals), (3, 0));
@@ -131,7 +131,7 @@ fn port_conflicts_displace_no_failure_of_the_task_and_are_reported_once() {
     let mut ran = Vec::new();
     for _ in 0..3 {
         let task = world.launch(&service("web"), 0, agent);
-        world.say(task, TaskState::Failed);
+        world.report_state(task, TaskState::Failed);
         ran.push(task);
     }
     let before = world.state.events.len();

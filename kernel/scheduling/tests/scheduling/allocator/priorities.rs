@@ -88,7 +88,7 @@ fn a_manual_change_cannot_raise_a_priority_beyond_the_maximum() {
     allow(&mut world, "shop", json!({"maxPriority": 100}));
     let key = service_in("shop", "web");
     world.serve(&key, ranked(1, 500));
-    let mut set = |path: &str, value: Value| world.set_by_hand(&key, path, value);
+    let mut set = |path: &str, value: Value| world.set_manually(&key, path, value);
     let refusal = refused(set("/spec/priority", json!(501)));
     assert_eq!(refusal.code, Code::UnsettableField);
     assert_eq!(

@@ -20,7 +20,7 @@ use serde_json::{Value, json};
 use crate::allocator::namespaces::{declare, declaring, try_launch};
 use crate::leader::{Leader, offered};
 use crate::support::world::{
-    World, alone, counted, demand, keeper, launch, seat, service_in, spec, through_snapshot,
+    World, alone, counted, demand, launch, seat, service_in, spec, through_snapshot, volume_agent,
 };
 
 /// So many cpus on each of so many agents.
@@ -120,7 +120,7 @@ fn tasks_spread_over_zones_use_the_reservation_in_each_first() {
     let mut leader = Leader::new();
     let machines = [("db0", "a"), ("web0", "a"), ("db1", "b"), ("web1", "b")];
     let agents = machines.map(|(name, zone)| {
-        let mut description = keeper(4, 4096);
+        let mut description = volume_agent(4, 4096);
         description.name = name.to_owned();
         let zone = ("zone".to_owned(), zone.to_owned());
         description.attributes.extend([zone]);
@@ -170,7 +170,7 @@ fn a_reservation_ends_only_when_its_agent_is_declared_gone_or_its_manifest_is_re
     let shop = service_in("shop", "web");
     world.serve(&shop, spec("a", 1));
     let task = world.launch(&shop, 0, first);
-    world.say(task, TaskState::Finished);
+    world.report_state(task, TaskState::Finished);
     world.set_agent(first, AgentState::Unreachable);
     assert_eq!(keepers(&world), [first]);
     assert!(through_snapshot(&world.state) == world.state);
@@ -200,7 +200,7 @@ fn too_few_eligible_agents_are_reported_and_the_next_one_is_taken() {
         health(&world)
     );
     world.agent(2, 4096);
-    let mut other = keeper(4, 4096);
+    let mut other = volume_agent(4, 4096);
     other.name = "other".to_owned();
     world.attach(other);
     assert_eq!(keepers(&world), [first]);
@@ -260,7 +260,7 @@ fn an_agent_that_returns_with_less_than_its_reservation_is_named_and_dropped_by_
         agent: Some(small),
         token: known.token.to_string(),
         incarnation: known.incarnation + 1,
-        description: keeper(2, 4096),
+        description: volume_agent(2, 4096),
         cluster: String::new(),
     }));
     assert_eq!(keepers(&world), [small]);
@@ -292,7 +292,7 @@ fn capacity_that_others_use_is_reserved_once_it_is_free() {
     let message = format!("the capacity on {agent} is reserved for namespace shop");
     assert!(why.message.ends_with(&message), "{}", why.message);
     for task in &tasks[..2] {
-        world.say(*task, TaskState::Finished);
+        world.report_state(*task, TaskState::Finished);
     }
     assert_eq!(health(&world).0, Health::Healthy);
     assert!(try_launch(&mut world, &data, 3, agent).is_some());
@@ -333,7 +333,7 @@ fn no_task_moves_off_an_agent_with_a_reservation_for_it() {
         world.serve(&shop, web);
         for slot in 0..4 {
             let task = world.launch(&shop, slot, first);
-            world.say(task, TaskState::Running);
+            world.report_state(task, TaskState::Running);
         }
         assert_eq!(
             plan_moves(&world.state, RebalanceOptions::default()).len(),
@@ -395,7 +395,7 @@ proptest! {
                 3 => {
                     let live = world.state.live_tasks_of(world.workload(key)).next();
                     if let Some(task) = live.map(|task| task.id()) {
-                        world.say(task, TaskState::Finished);
+                        world.report_state(task, TaskState::Finished);
                     }
                 }
                 4 if cpus == 0 => declare(&mut world, PATHS[place], json!({})),

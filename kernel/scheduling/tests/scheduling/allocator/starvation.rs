@@ -14,7 +14,9 @@ use crate::allocator::gangs::{gang, launches, offers, tasks, want, want_such};
 use crate::allocator::namespaces::declare;
 use crate::allocator::priorities::ranked;
 use crate::leader::Leader;
-use crate::support::world::{counted, demand, machine, seat, service_in, template, with_ports};
+use crate::support::world::{
+    counted, demand, node_description, seat, service_in, template, with_ports,
+};
 
 /// Launches all that a turn is offered for its one demand, and wants the rest.
 fn take(leader: &mut Leader, turn: &PlannedTurn) {
@@ -127,7 +129,7 @@ fn nothing_is_reserved_for_a_running_turn_that_its_seat_could_not_take() {
 /// Agents that are full of tasks of one cpu, of which `small` always wants more.
 fn busy(leader: &mut Leader, agents: usize, cpus: u32) {
     for number in 0..agents {
-        let mut description = machine(cpus.into(), 1024);
+        let mut description = node_description(cpus.into(), 1024);
         description.name = format!("m{number}");
         leader.world.attach(description);
     }
@@ -142,7 +144,7 @@ fn churn(leader: &mut Leader, agent: AgentId) -> bool {
     let there = there.filter(|task| *task.seat() == seat("small") && !task.state().is_terminal());
     let oldest: Option<TaskId> = there.map(|task| task.id()).min();
     if let Some(task) = oldest {
-        leader.world.say(task, TaskState::Finished);
+        leader.world.report_state(task, TaskState::Finished);
     }
     let mut is_offered = false;
     for _ in 0..5 {
@@ -227,7 +229,7 @@ fn an_agent_on_which_no_task_has_ended_for_an_hour_is_not_emptied() {
     leader.world.launch(&key, 1, agents[0]);
     leader.world.launch(&key, 2, agents[1]);
     leader.settle();
-    leader.world.say(ended, TaskState::Finished);
+    leader.world.report_state(ended, TaskState::Finished);
     leader.settle();
     leader.world.wait(3_600_001);
     want(&mut leader, "a", 2, 1, gang(1, u64::MAX));
@@ -268,7 +270,7 @@ fn no_agent_is_emptied_for_a_task_that_would_not_fit_beside_those_that_stay() {
     let staying = service_in("staying", "web");
     leader.world.serve(&staying, template("a", 1000, 1));
     let first = leader.world.state.tasks_on(AgentId(1)).next().unwrap().id();
-    leader.world.say(first, TaskState::Finished);
+    leader.world.report_state(first, TaskState::Finished);
     leader.world.launch(&staying, 0, AgentId(1));
     want(&mut leader, "a", 4, 1, None);
     assert!(!(0..20).any(|_| churn(&mut leader, AgentId(1))));

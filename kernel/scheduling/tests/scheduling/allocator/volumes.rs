@@ -22,7 +22,8 @@ use serde_json::{Value, json};
 
 use crate::leader::{Leader, offered};
 use crate::support::world::{
-    World, demand, keeper, label, launch, machine, seat, service, spec, status, with_volume,
+    World, demand, label, launch, node_description, seat, service, spec, status, volume_agent,
+    with_volume,
 };
 
 const MI: u64 = 1 << 20;
@@ -47,8 +48,8 @@ impl World {
     }
 
     fn run_and_end(&mut self, task: TaskId) {
-        self.say(task, TaskState::Running);
-        self.say(task, TaskState::Failed);
+        self.report_state(task, TaskState::Running);
+        self.report_state(task, TaskState::Failed);
     }
 
     fn delete(&mut self, volume: u64) {
@@ -61,7 +62,7 @@ impl World {
             agent: Some(agent),
             token: format!("token-{}", agent.0),
             incarnation: 1,
-            description: keeper(4, 1024),
+            description: volume_agent(4, 1024),
             cluster: String::new(),
         }));
         assert!(matches!(reply, Reply::Attached { .. }), "{reply:?}");
@@ -120,12 +121,12 @@ fn a_service_that_is_removed_leaves_its_volumes_to_the_next_one_of_its_name() {
     let key = service("db");
     world.serve(&key, with_volume(spec("a", 1), 100));
     let task = world.launch(&key, 0, agent);
-    world.say(task, TaskState::Running);
+    world.report_state(task, TaskState::Running);
     world.commit(Vec::new(), vec![key.clone()]);
     assert!(world.volume(1).orphaned.is_some());
     let workload = world.serve(&key, with_volume(spec("a", 1), 50));
     assert_eq!(world.homes(workload), [(0, None)], "the old task has it");
-    world.say(task, TaskState::Killed);
+    world.report_state(task, TaskState::Killed);
     assert_eq!(world.homes(workload), [(0, Some(agent))]);
     world.launch(&key, 0, agent);
     let refusal = world.refused(delete(1, false));
@@ -141,12 +142,12 @@ fn a_volume_is_deleted_only_by_name_and_its_slot_starts_again() {
     let (one, other) = (world.agent(4, 1024), world.agent(4, 1024));
     let workload = world.serve(&service("db"), with_volume(spec("a", 1), 256));
     let task = world.launch(&service("db"), 0, one);
-    world.say(task, TaskState::Running);
+    world.report_state(task, TaskState::Running);
     world.delete(1);
     assert!(world.task(task).stop.is_some(), "whoever has it ends first");
     assert_eq!(world.volume(1).state, VolumeState::Going);
     assert_eq!(world.homes(workload), []);
-    world.say(task, TaskState::Killed);
+    world.report_state(task, TaskState::Killed);
     assert_eq!(disk(&world, one), 256, "it is there until it is deleted");
     world.report_volumes(one, Vec::new(), &[1]);
     assert_eq!(disk(&world, one), 0);
@@ -166,7 +167,7 @@ fn a_task_keeps_running_when_a_volume_of_only_earlier_tasks_is_deleted() {
     world.run_and_end(task);
     world.serve(&key, renamed(with_volume(spec("a", 1), 100)));
     let task = world.launch(&key, 0, agent);
-    world.say(task, TaskState::Running);
+    world.report_state(task, TaskState::Running);
     world.delete(1);
     assert!(world.task(task).stop.is_none());
     world.delete(2);
@@ -236,7 +237,7 @@ fn no_agent_is_eligible_while_the_next_task_of_a_slot_would_not_fit_after_the_la
     let key = service("db");
     let workload = world.serve(&key, with_volume(spec("a", 1), 100));
     let task = world.launch(&key, 0, agent);
-    world.say(task, TaskState::Running);
+    world.report_state(task, TaskState::Running);
     let mut home_with = |memory: &str| {
         let mut spec = with_volume(spec("a", 1), 100);
         spec["resources"]["memory"] = json!(memory);
@@ -246,7 +247,7 @@ fn no_agent_is_eligible_while_the_next_task_of_a_slot_would_not_fit_after_the_la
     assert_eq!(home_with("1Gi"), [(0, Some(agent))]);
     assert_eq!(home_with("1025Mi"), [(0, None)]);
     // Then it is requested, and waits for capacity.
-    world.say(task, TaskState::Failed);
+    world.report_state(task, TaskState::Failed);
     assert_eq!(world.homes(workload), [(0, Some(agent))]);
 }
 
@@ -279,7 +280,7 @@ fn a_task_with_a_volume_is_not_replaced_until_the_volume_is_deleted() {
     let (one, other) = (world.agent(4, 1024), world.agent(4, 1024));
     let workload = world.serve(&service("db"), with_volume(spec("a", 1), 256));
     let task = world.launch(&service("db"), 0, one);
-    world.say(task, TaskState::Running);
+    world.report_state(task, TaskState::Running);
     world.set_agent(one, AgentState::Unreachable);
     world.wait(24 * 60 * 60 * 1000);
     world.done(Command::ProcessAgentDeadlines(ProcessAgentDeadlines {
@@ -323,7 +324,7 @@ fn the_new_volume_of_one_slot_is_not_capacity_for_that_of_another() {
     spec["volumes"].as_array_mut().unwrap().push(cache);
     let workload = leader.world.serve(&key, spec);
     for task in tasks {
-        leader.world.say(task, TaskState::Failed);
+        leader.world.report_state(task, TaskState::Failed);
     }
     leader.world.launch(&key, 0, agent);
     let turn = leader.one();
@@ -418,7 +419,7 @@ fn a_volume_grows_under_its_task_within_capacity_and_never_shrinks() {
     let key = service("db");
     world.serve(&key, with_volume(spec("a", 1), 256));
     let task = world.launch(&key, 0, agent);
-    world.say(task, TaskState::Running);
+    world.report_state(task, TaskState::Running);
     let order = world.task(task).assignment;
     let mut size_with = |mebibytes: u64| {
         world.serve(&key, with_volume(spec("a", 1), mebibytes));
@@ -463,7 +464,7 @@ fn the_status_of_a_healthy_object_names_a_volume_that_could_not_grow() {
 #[test]
 fn an_agent_that_knows_no_volumes_is_neither_shown_nor_given_a_task_that_has_some() {
     let mut leader = Leader::new();
-    let earlier = leader.world.attach(machine(4, 1024));
+    let earlier = leader.world.attach(node_description(4, 1024));
     let key = service("db");
     let workload = leader.world.serve(&key, with_volume(spec("a", 1), 100));
     let wanted = demand(1, workload, 1, 1);

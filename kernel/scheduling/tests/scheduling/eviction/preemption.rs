@@ -36,7 +36,7 @@ pub(super) fn fill(
         .collect();
     tasks
         .iter()
-        .for_each(|task| world.say(*task, TaskState::Running));
+        .for_each(|task| world.report_state(*task, TaskState::Running));
     tasks
 }
 
@@ -143,7 +143,7 @@ fn others_are_preempted_after_a_notice_and_the_capacity_goes_to_the_demand() {
         world.task(young).stop.unwrap().reason,
         StopReason::Preempted
     );
-    world.say(young, TaskState::Killed);
+    world.report_state(young, TaskState::Killed);
     // Its own Service wants the capacity back, and is not served first.
     want(world, "data", 1, 0);
     let turns = leader.plan().turns;
@@ -173,7 +173,7 @@ fn preempted_capacity_is_all_that_its_demand_is_offered_and_no_choice_for_others
         world.choose(&seat(namespace), 3);
     }
     assert_eq!(look(world), 1);
-    world.say(task, TaskState::Killed);
+    world.report_state(task, TaskState::Killed);
     let free = [0; 2].map(|_| world.agent(1, 4096));
     let turns = leader.plan().turns;
     let agents_of = |namespace: &str| -> BTreeSet<AgentId> {
@@ -227,7 +227,7 @@ fn only_revocable_tasks_are_preempted_by_default() {
     want(&mut world, "shop", 2, 100);
     look(&mut world);
     assert_eq!(leaving(&world, agent), rest);
-    world.say(rest[0], TaskState::Killed);
+    world.report_state(rest[0], TaskState::Killed);
     world.launch(&service_in("shop", "web"), 0, agent);
     want(&mut world, "shop", 1, 100);
     assert_eq!(look(&mut world), 0);
@@ -257,7 +257,7 @@ fn a_service_loses_no_more_tasks_than_its_disruption_budget() {
         let key = service_in("data", "web");
         for slot in [2, 3] {
             let task = world.launch(&key, slot, agents[1]);
-            world.say(task, TaskState::Running);
+            world.report_state(task, TaskState::Running);
         }
         want(&mut world, "shop", 4, 100);
         for _ in 0..3 {
@@ -312,7 +312,7 @@ fn a_task_that_was_never_placed_is_not_unavailable_and_one_that_ended_is() {
     let gone = leaving(&world, agent);
     assert_eq!(gone.len(), 2);
     for (slot, task) in (0..).zip(gone) {
-        world.say(task, TaskState::Killed);
+        world.report_state(task, TaskState::Killed);
         world.launch(&service_in("shop", "web"), slot, agent);
     }
     want(&mut world, "shop", 2, 100);
@@ -361,12 +361,12 @@ fn no_task_is_preempted_while_capacity_is_pending_or_for_a_crash_loop() {
     want(&mut world, "shop", 1, 100);
     world.kill(tasks[0], StopReason::ScaledDown);
     assert_eq!(look(&mut world), 0);
-    world.say(tasks[0], TaskState::Killed);
+    world.report_state(tasks[0], TaskState::Killed);
     let key = service_in("shop", "web");
     for _ in 0..3 {
         assert_eq!(look(&mut world), 0, "there is room");
         let task = world.launch(&key, 0, agent);
-        world.say(task, TaskState::Failed);
+        world.report_state(task, TaskState::Failed);
     }
     world.launch(&service_in("data", "web"), 2, agent);
     assert_eq!(look(&mut world), 0);
@@ -456,7 +456,7 @@ fn tasks_are_preempted_for_a_whole_gang_and_free_capacity_is_reserved_until_it_s
         leader.nothing(turn);
     }
     for task in rest {
-        leader.world.say(task, TaskState::Killed);
+        leader.world.report_state(task, TaskState::Killed);
     }
     leader.world.wait(200);
     let turns = leader.plan().turns;
@@ -567,7 +567,7 @@ fn no_task_is_preempted_again_soon_for_a_demand_that_left_the_capacity_that_was_
             minutes += 1;
         }
         rests.push(minutes);
-        world.say(task, TaskState::Killed);
+        world.report_state(task, TaskState::Killed);
         look_with(&mut lookout, &mut world);
         world.wait(100_000);
         settle(&mut world, agent);

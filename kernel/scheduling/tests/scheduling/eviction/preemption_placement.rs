@@ -11,7 +11,9 @@ use super::preemption::{fill, leaving, look, settle, urgent_shop};
 use crate::allocator::gangs::gang;
 use crate::allocator::priorities::{allow, ranked, want};
 use crate::leader::offered;
-use crate::support::world::{World, counted, demand, machine, seat, service_in, with_ports};
+use crate::support::world::{
+    World, counted, demand, node_description, seat, service_in, with_ports,
+};
 
 /// An agent of four cpus in a zone, all of which one task holds.
 fn full(world: &mut World, zone: &str, namespace: &str, priority: i32) -> AgentId {
@@ -25,7 +27,7 @@ fn full(world: &mut World, zone: &str, namespace: &str, priority: i32) -> AgentI
 fn empty(world: &mut World, zone: &str) -> AgentId {
     world.attach(AgentDescription {
         attributes: [("zone".to_owned(), zone.to_owned())].into(),
-        ..machine(4, 4096)
+        ..node_description(4, 4096)
     })
 }
 
@@ -68,7 +70,7 @@ fn preempted_capacity_takes_only_one_of_the_tasks_with_anti_affinity() {
     };
     counted(world.apply(Command::CommitTurn(turn)));
     let victim = leaving(world, agent)[0];
-    world.say(victim, TaskState::Killed);
+    world.report_state(victim, TaskState::Killed);
     let turns = leader.plan().turns;
     let offers: Vec<_> = turns.iter().flat_map(offered).collect();
     assert_eq!(offers, [(agent, 1)]);
@@ -201,7 +203,7 @@ fn no_victim_is_stopped_whose_priority_is_no_longer_lower() {
     let mut world = urgent_shop().world;
     let agent = preempting_agent(&mut world);
     let victim = leaving(&world, agent)[0];
-    world.set_by_hand(&service_in("rest", "web"), "/spec/priority", json!(0));
+    world.set_manually(&service_in("rest", "web"), "/spec/priority", json!(0));
     world.wait(10_000);
     settle(&mut world, agent);
     assert_eq!(world.task(victim).stop, None);

@@ -35,7 +35,7 @@ fn run<const N: usize>(
     world.serve(&key, spec);
     std::array::from_fn(|slot| {
         let task = world.launch(&key, u32::try_from(slot).unwrap(), agents[slot]);
-        world.say(task, TaskState::Running);
+        world.report_state(task, TaskState::Running);
         task
     })
 }
@@ -193,12 +193,12 @@ fn evictions_respect_the_disruption_budget_and_report_it() {
         look(world);
         assert_eq!(notified(world), [young]);
         if fails {
-            world.say(old, TaskState::Failed);
+            world.report_state(old, TaskState::Failed);
         }
         settle_after(world, EVICTION_NOTICE.0);
         assert_eq!(stopped(world).is_empty(), fails);
         if !fails {
-            world.say(young, TaskState::Killed);
+            world.report_state(young, TaskState::Killed);
         }
         assert_eq!(look(world), 0, "nothing is written in vain");
         assert_eq!(

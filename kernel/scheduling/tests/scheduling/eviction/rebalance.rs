@@ -13,7 +13,7 @@ use serde_json::{Value, json};
 
 use crate::allocator::namespaces::declare;
 use crate::leader::{Leader, offered};
-use crate::support::world::{World, keeper, service, spec, through_snapshot, with_volume};
+use crate::support::world::{World, service, spec, through_snapshot, volume_agent, with_volume};
 
 const USUAL: RebalanceOptions = RebalanceOptions {
     max_moves: 20,
@@ -26,7 +26,7 @@ const EMPTIES: RebalanceOptions = RebalanceOptions {
 
 /// An agent of four CPUs in a zone.
 fn in_zone(zone: &str) -> AgentDescription {
-    let mut description = keeper(4, 65_536);
+    let mut description = volume_agent(4, 65_536);
     let zone = ("zone".to_owned(), zone.to_owned());
     description.attributes.extend([zone]);
     description
@@ -49,7 +49,7 @@ fn run(world: &mut World, name: &str, wanted: Value, agents: &[AgentId]) {
     world.serve(&service(name), wanted);
     for (slot, agent) in (0..).zip(agents) {
         let task = world.launch(&service(name), slot, *agent);
-        world.say(task, TaskState::Running);
+        world.report_state(task, TaskState::Running);
     }
 }
 
@@ -102,7 +102,7 @@ fn a_resumed_agent_takes_tasks_immediately_and_a_shared_value_is_left_to_a_rebal
         deadline: None,
     }));
     let task = world.launch(&service("web"), 1, second);
-    world.say(task, TaskState::Running);
+    world.report_state(task, TaskState::Running);
     world.done(Command::ResumeAgent(ResumeAgent { agent }));
     assert_eq!(world.the_agent(agent).claim, None);
     assert_eq!(plan(&world, USUAL), ["web.1 agt_2 agt_3 Constraints"]);
@@ -149,9 +149,9 @@ fn full_agents_are_relieved_until_they_are_not_much_fuller() {
         let workload = world.workload(&key);
         let old = world.state.live_tasks_of(workload).next().unwrap().id();
         let new = world.launch(&key, 0, to);
-        world.say(new, TaskState::Running);
+        world.report_state(new, TaskState::Running);
         world.kill(old, StopReason::Replaced);
-        world.say(old, TaskState::Killed);
+        world.report_state(old, TaskState::Killed);
     }
     assert_eq!(plan(&world, USUAL), [""; 0]);
 }
@@ -323,7 +323,7 @@ fn an_agent_is_open_again_once_those_have_gone_that_were_to() {
     world.kill(task, StopReason::Replaced);
     settle(world, agent);
     assert!(world.the_agent(agent).claim.is_some(), "it has not ended");
-    world.say(task, TaskState::Killed);
+    world.report_state(task, TaskState::Killed);
     settle(world, agent);
     assert_eq!(world.the_agent(agent).claim, None);
     let again = Command::MoveTasks(MoveTasks { tasks: vec![task] });

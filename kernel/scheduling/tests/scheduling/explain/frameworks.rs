@@ -9,7 +9,7 @@ use kelson_scheduling::round::RoundMemory;
 use kelson_state::command::{Command, FailFramework, activation_error};
 use kelson_state::report::object_status;
 
-use crate::support::frameworks::{flock, from_git, leaving, put_in_force, world_with};
+use crate::support::frameworks::{activate_framework, flock, from_git, leaving, world_with};
 use crate::support::world::{component, framework};
 
 #[test]
@@ -24,7 +24,7 @@ fn a_framework_from_git_takes_no_place_of_a_built_in_one() {
         reason,
         "framework default/service is built in, and cannot be replaced from git"
     );
-    put_in_force(&mut world, &thief);
+    activate_framework(&mut world, &thief);
     assert_eq!(world.state.frameworks[&framework()], before);
     let event = world.state.events.back().unwrap();
     assert!(event.message.contains(&reason), "{}", event.message);
@@ -63,7 +63,7 @@ fn a_framework_that_leaves_git_stays_for_its_objects_and_goes_after_the_last() {
     // A later revision takes the object; its task ends, and the framework goes by itself.
     world.commit(Vec::new(), vec![flock()]);
     assert!(world.state.frameworks.contains_key(&birds.key));
-    world.say(task, TaskState::Killed);
+    world.report_state(task, TaskState::Killed);
     assert!(!world.state.frameworks.contains_key(&birds.key));
     assert!(!world.state.objects.contains_key(&birds.key));
     assert_eq!(world.state.events.back().unwrap().reason, "FrameworkGone");

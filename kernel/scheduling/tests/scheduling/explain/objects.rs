@@ -250,10 +250,10 @@ fn only_the_newest_task_of_a_slot_explains_anything() {
         let lines = explain_object(&world.state, &leader.memory, &key, world.now).unwrap();
         lines.iter().filter(|line| line.reason == "Task").count()
     };
-    leader.world.say(first, TaskState::Failed);
+    leader.world.report_state(first, TaskState::Failed);
     assert_eq!(reported(&leader), 1);
     let second = leader.world.launch(&service("web"), 0, agent);
-    leader.world.say(second, TaskState::Running);
+    leader.world.report_state(second, TaskState::Running);
     assert_eq!(reported(&leader), 0);
 }
 
@@ -293,7 +293,7 @@ fn the_first_of_many_tasks_are_listed_and_the_rest_counted() {
     world.serve(&key, spec("a", 25));
     for slot in 0..25 {
         let task = world.launch(&key, slot, agent);
-        world.say(task, TaskState::Failed);
+        world.report_state(task, TaskState::Failed);
     }
     let mut lines = explain_object(&world.state, &leader.memory, &key, world.now).unwrap();
     lines.retain(|line| line.reason == "Task");

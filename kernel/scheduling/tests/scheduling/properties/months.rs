@@ -22,7 +22,9 @@ use serde_json::{Value, json};
 use crate::allocator::namespaces::{declare, declaring};
 use crate::eviction::quotas::{look, settle_after};
 use crate::leader::{Leader, trapped};
-use crate::support::world::{alone, demand, keeper, launch, service_in, spec, through_snapshot};
+use crate::support::world::{
+    alone, demand, launch, service_in, spec, through_snapshot, volume_agent,
+};
 
 /// Each has a Service and a scheduler. The tasks of the third are a gang, and the last scheduler is
 /// hostile.
@@ -38,7 +40,7 @@ fn host(cpus: u32) -> AgentDescription {
     AgentDescription {
         resources: all.with_devices(&devices),
         devices,
-        ..keeper(0, 0)
+        ..volume_agent(0, 0)
     }
 }
 
@@ -204,7 +206,7 @@ impl Scene {
                 let live = live.filter(|task| !task.state().is_terminal());
                 let first = live.map(|task| task.id()).min();
                 if let Some(task) = first {
-                    world.say(task, TaskState::Finished);
+                    world.report_state(task, TaskState::Finished);
                 }
                 return;
             }
@@ -364,7 +366,7 @@ impl Scene {
         });
         let moves: Vec<(TaskId, TaskState)> = moves.collect();
         for (task, state) in moves {
-            world.say(task, state);
+            world.report_state(task, state);
         }
         // A namespace may have to wait for the agents of another one, and no longer.
         for _ in PATHS {

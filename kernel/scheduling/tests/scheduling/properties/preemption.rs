@@ -198,7 +198,7 @@ impl Scene {
         });
         let moves: Vec<(TaskId, TaskState)> = moves.collect();
         for (task, state) in &moves {
-            world.say(*task, *state);
+            world.report_state(*task, *state);
         }
         world.wait(1000);
         let due = world.state.agents_with_deadlines().filter(|agent| {

@@ -140,7 +140,7 @@ fn the_launches_of_a_turn_count_once_before_the_leader_sees_its_commit() {
     };
     counted(leader.world.apply(Command::CommitTurn(turn)));
     for task in tasks {
-        leader.world.say(task, TaskState::Finished);
+        leader.world.report_state(task, TaskState::Finished);
     }
     let turns = leader.plan().turns;
     let offers: Vec<_> = turns.iter().flat_map(offered).collect();
@@ -427,7 +427,7 @@ fn a_status_that_a_seat_sets_is_not_a_change_for_it() {
         leader.world.launch(&service("web"), 0, agent)
     };
     leader.settle();
-    leader.world.say(task, TaskState::Running);
+    leader.world.report_state(task, TaskState::Running);
     let turn = leader.one();
     assert!(
         turn.request.changed.workloads.is_empty(),

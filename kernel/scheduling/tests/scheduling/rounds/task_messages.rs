@@ -93,7 +93,7 @@ fn a_burst_is_delivered_in_parts_and_the_exit_of_its_task_comes_with_the_last() 
     for number in 1..=40 {
         record(&mut leader, agent, vec![words(task, number, &[&body], 0)]);
     }
-    leader.world.say(task, TaskState::Finished);
+    leader.world.report_state(task, TaskState::Finished);
     let mut shown = Vec::new();
     for _ in 0..3 {
         let turn = leader.one();
@@ -223,7 +223,7 @@ fn a_message_to_a_task_waits_until_it_is_taken_or_the_task_ends() {
     let talk = leader.world.state.mailbox_of(task).unwrap();
     let waiting: Vec<&str> = talk.waiting.iter().map(|body| &**body).collect();
     assert_eq!((talk.first_waiting(), waiting), (Some(2), vec!["2"]));
-    leader.world.say(task, TaskState::Finished);
+    leader.world.report_state(task, TaskState::Finished);
     assert_eq!(
         leader.world.state.mailbox_of(task).unwrap().first_waiting(),
         None

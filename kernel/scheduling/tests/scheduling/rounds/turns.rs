@@ -12,7 +12,7 @@ use kelson_state::command::{Command, CommitTurn, RegisterAgent};
 use serde_json::json;
 
 use crate::support::world::{
-    alone, counted, demand, install, launch, machine, ns, seat, service, service_in, spec,
+    alone, counted, demand, install, launch, node_description, ns, seat, service, service_in, spec,
     with_ports,
 };
 
@@ -85,12 +85,12 @@ fn a_declined_agent_is_shown_again_when_capacity_is_freed() {
     }
     leader.settle();
     let task = leader.world.state.tasks_of(other).next().unwrap().id();
-    leader.world.say(task, TaskState::Running);
+    leader.world.report_state(task, TaskState::Running);
     for turn in leader.plan().turns {
         assert!(turn.request.offers.is_empty(), "running is no room");
         leader.nothing(&turn);
     }
-    leader.world.say(task, TaskState::Finished);
+    leader.world.report_state(task, TaskState::Finished);
     let round = leader.plan();
     let shown = round
         .turns
@@ -119,7 +119,7 @@ fn a_declined_agent_is_shown_again_when_the_demand_or_its_description_changed() 
         agent: Some(agent),
         token: "token-1".to_owned(),
         incarnation: 2,
-        description: machine(8, 2048),
+        description: node_description(8, 2048),
         cluster: String::new(),
     }));
     assert_eq!(offered(&leader.one()), [(agent, 2)]);
@@ -392,7 +392,7 @@ fn offers_of_one_round_never_hold_the_same_capacity_or_port_twice() {
 #[test]
 fn a_fixed_port_of_the_range_leaves_one_less_for_the_others() {
     let mut leader = Leader::new();
-    let mut small = machine(8, 1024);
+    let mut small = node_description(8, 1024);
     small.ports.last = small.ports.first;
     leader.world.attach(small);
     let fixed = with_ports(spec("a", 1), json!([{"name": "p", "port": 20_000}]));
@@ -523,7 +523,7 @@ fn a_workload_and_tasks_that_are_gone_are_shown_once_as_gone() {
         .collect();
     assert_eq!(shown, [(old, true), (new, false)]);
     leader.nothing(&turn);
-    leader.world.say(task, TaskState::Killed);
+    leader.world.report_state(task, TaskState::Killed);
     let turn = leader.one();
     let rows = &turn.request.changed.tasks;
     assert_eq!((rows.len(), rows[0].id, rows[0].is_gone), (1, task, true));
@@ -577,7 +577,7 @@ fn the_seed_differs_from_turn_to_turn_and_is_the_same_for_the_same_turn() {
 fn the_same_state_and_memory_give_the_same_round() {
     let mut leader = Leader::new();
     for cpus in [1, 4, 2] {
-        leader.world.attach(machine(cpus, 512));
+        leader.world.attach(node_description(cpus, 512));
     }
     for (namespace, weight) in [("a", 3), ("b", 1), ("c", 2)] {
         leader.world.done(Command::SetNamespace(SetNamespace {

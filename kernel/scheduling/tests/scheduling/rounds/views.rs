@@ -5,7 +5,7 @@ use kelson_scheduler_api::SeatView;
 use kelson_scheduling::view::StateView;
 use serde_json::json;
 
-use crate::support::world::{World, machine, seat, service_in, spec, with_ports};
+use crate::support::world::{World, node_description, seat, service_in, spec, with_ports};
 
 #[test]
 fn a_seat_reads_the_workloads_of_its_own_namespace_only() {
@@ -29,7 +29,7 @@ fn a_seat_reads_the_workloads_of_its_own_namespace_only() {
 #[test]
 fn a_seat_reads_where_its_own_tasks_are_until_they_have_ended() {
     let mut world = World::new();
-    let mut machine = machine(4, 1024);
+    let mut machine = node_description(4, 1024);
     machine.address = "10.0.0.7".to_owned();
     let agent = world.attach(machine);
     let tasks = ["shop", "data"].map(|namespace| {
@@ -46,7 +46,7 @@ fn a_seat_reads_where_its_own_tasks_are_until_they_have_ended() {
     assert_eq!(endpoint.ports.len(), 1);
     assert_eq!(view(&world).endpoint(other), None);
     assert_eq!(view(&world).endpoint(TaskId(99)), None);
-    world.say(mine, TaskState::Finished);
+    world.report_state(mine, TaskState::Finished);
     assert_eq!(view(&world).endpoint(mine), None);
 }
 
@@ -54,7 +54,7 @@ fn a_seat_reads_where_its_own_tasks_are_until_they_have_ended() {
 fn a_seat_reads_the_attributes_of_agents_that_may_serve_it_or_run_its_tasks() {
     let mut world = World::new();
     let mut with_attributes = || {
-        let mut machine = machine(4, 1024);
+        let mut machine = node_description(4, 1024);
         machine.attributes = [("rack".to_owned(), "7".to_owned())].into();
         world.attach(machine)
     };

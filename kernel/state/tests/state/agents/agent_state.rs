@@ -5,7 +5,7 @@ use kelson_model::task::TaskState;
 use kelson_state::RowKey;
 use kelson_state::command::{Command, RegisterAgent, SetAgentState};
 
-use crate::support::world::{World, is_unchanged, machine, service, session_over, spec};
+use crate::support::world::{World, is_unchanged, node_description, service, session_end, spec};
 
 #[test]
 fn an_unreachable_agent_keeps_its_tasks_and_offers_nothing() {
@@ -29,7 +29,7 @@ fn the_tasks_of_a_gone_agent_are_lost_and_hold_nothing() {
     let agent = world.agent(4, 1024);
     world.serve(&service("web"), spec("a", 2));
     let ended = world.launch(&service("web"), 0, agent);
-    world.say(ended, TaskState::Finished);
+    world.report_state(ended, TaskState::Finished);
     let running = world.launch(&service("web"), 1, agent);
     world.set_agent(agent, AgentState::Gone);
     assert_eq!(world.task(ended).state, TaskState::Finished);
@@ -39,7 +39,7 @@ fn the_tasks_of_a_gone_agent_are_lost_and_hold_nothing() {
 }
 
 #[test]
-fn news_of_an_older_session_changes_nothing() {
+fn a_state_change_from_an_older_session_is_ignored() {
     let mut world = World::new();
     let agent = world.agent(4, 1024);
     let before = world.state.clone();
@@ -51,7 +51,7 @@ fn news_of_an_older_session_changes_nothing() {
         is_leaving: false,
     }));
     assert!(is_unchanged(&before, &world.state));
-    let unknown = session_over(world.apply(Command::SetAgentState(SetAgentState {
+    let unknown = session_end(world.apply(Command::SetAgentState(SetAgentState {
         agent: AgentId(9),
         incarnation: 1,
         session: None,
@@ -62,7 +62,7 @@ fn news_of_an_older_session_changes_nothing() {
 }
 
 #[test]
-fn an_attach_that_comes_before_the_word_that_its_agent_is_unreachable_wins() {
+fn a_new_session_wins_over_a_late_unreachable_report() {
     let mut world = World::new();
     let agent = world.agent(4, 1024);
     let older = world.the_agent(agent).session;
@@ -70,7 +70,7 @@ fn an_attach_that_comes_before_the_word_that_its_agent_is_unreachable_wins() {
         agent: Some(agent),
         token: "token-1".to_owned(),
         incarnation: 1,
-        description: machine(4, 1024),
+        description: node_description(4, 1024),
         cluster: String::new(),
     }));
     let unreachable = |session| {

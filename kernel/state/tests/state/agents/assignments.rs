@@ -16,7 +16,7 @@ use serde_json::json;
 use crate::support::world::{World, desired, ns, service, spec};
 
 #[test]
-fn a_task_is_told_what_to_run_then_to_end_then_to_be_forgotten_under_growing_generations() {
+fn a_task_is_ordered_to_run_stop_and_be_forgotten_with_increasing_generations() {
     let mut world = World::new();
     let agent = world.agent(4, 1024);
     world.serve(&service("web"), spec("a", 1));
@@ -29,7 +29,7 @@ fn a_task_is_told_what_to_run_then_to_end_then_to_be_forgotten_under_growing_gen
     world.kill(task, kelson_model::task::StopReason::ScaledDown);
     let stop = assignment(&world.state, world.seen(task));
     assert!(matches!(stop.order, AssignedAction::Stop(_)));
-    world.say(task, TaskState::Killed);
+    world.report_state(task, TaskState::Killed);
     let forget = assignment(&world.state, world.seen(task));
     assert_eq!(forget.order, AssignedAction::Forget);
     assert!(run.generation < stop.generation && stop.generation < forget.generation);
@@ -69,7 +69,7 @@ fn a_task_gets_the_variables_of_its_launch_and_one_that_has_too_many_is_refused(
     let task = world.state.last_task;
     let seen = world.seen(task);
     assert_eq!((seen.slot(), seen.environment()), (3, most));
-    world.say(task, TaskState::Finished);
+    world.report_state(task, TaskState::Finished);
     assert!(
         world.task(task).environment.is_empty(),
         "nobody asks for it"
@@ -77,7 +77,7 @@ fn a_task_gets_the_variables_of_its_launch_and_one_that_has_too_many_is_refused(
 }
 
 #[test]
-fn a_task_takes_less_where_its_launch_says_so_and_never_more_than_its_template_asks_for() {
+fn a_launch_can_lower_but_not_raise_the_resources_of_its_template() {
     let mut world = World::new();
     let agent = world.agent(4, 1024);
     let web = service("web");
@@ -111,19 +111,19 @@ fn a_task_takes_less_where_its_launch_says_so_and_never_more_than_its_template_a
     assert_eq!((taken(small), taken(whole)), (250, 1000));
     assert_eq!(world.the_agent(agent).used.cpus.0, 1250);
     assert_eq!(world.state.namespaces[&ns("default")].used.cpus.0, 1250);
-    // They run the same all the same: nobody replaces one for it.
+    // The tasks keep running: no scheduler replaces one for this.
     assert_eq!(world.task(small).template_id, world.task(whole).template_id);
 
-    let told = |task| match assignment(&world.state, world.seen(task)).order {
+    let assigned = |task| match assignment(&world.state, world.seen(task)).order {
         AssignedAction::Run(order) => order.resources,
-        other => panic!("it is not told to run: {other:?}"),
+        other => panic!("it has no run order: {other:?}"),
     };
-    assert_eq!(told(small), [("cpus".to_owned(), 250)].into());
-    assert!(told(whole).is_empty());
+    assert_eq!(assigned(small), [("cpus".to_owned(), 250)].into());
+    assert!(assigned(whole).is_empty());
     let shown = task_row(&world.state, world.seen(small)).resources.unwrap();
     assert_eq!(shown.cpus.0, 250);
 
-    world.say(small, TaskState::Finished);
+    world.report_state(small, TaskState::Finished);
     assert_eq!(world.the_agent(agent).used.cpus.0, 1000);
 }
 
@@ -147,7 +147,7 @@ fn a_launch_that_leaves_its_task_less_than_a_page_of_memory_is_refused() {
 }
 
 #[test]
-fn a_secret_is_for_the_agent_of_a_task_that_names_it_and_while_that_has_to_run() {
+fn a_secret_is_available_only_to_the_agent_of_a_running_task_that_references_it() {
     let mut world = World::new();
     let (one, other) = (world.agent(4, 1024), world.agent(4, 1024));
     let web = service("web");
@@ -174,15 +174,15 @@ fn a_secret_is_for_the_agent_of_a_task_that_names_it_and_while_that_has_to_run()
     assert_eq!(given(&world, other, "db"), None);
     assert_eq!(given(&world, one, "bank"), None);
     assert_eq!(in_use(&world), 2);
-    world.say(task, TaskState::Failed);
+    world.report_state(task, TaskState::Failed);
     assert_eq!(given(&world, one, "db"), None);
     assert_eq!(in_use(&world), 1);
-    // It can be gone back to.
+    // It is still a rollback target.
     assert!(world.state.referenced_blobs().contains(&old));
 }
 
 #[test]
-fn an_agent_needs_the_files_of_its_living_tasks_and_no_others() {
+fn an_agent_needs_only_the_files_of_its_live_tasks() {
     let mut world = World::new();
     let (one, other) = (world.agent(4, 1024), world.agent(4, 1024));
     let web = service("web");
@@ -200,12 +200,12 @@ fn an_agent_needs_the_files_of_its_living_tasks_and_no_others() {
         assert!(!needs_file(&world.state, other, &own));
     }
     assert!(!needs_file(&world.state, one, &Digest::of(b"another")));
-    world.say(task, TaskState::Failed);
+    world.report_state(task, TaskState::Failed);
     assert!(!needs_file(&world.state, one, &pinned));
 }
 
 #[test]
-fn a_task_runs_on_while_a_kept_generation_has_its_template() {
+fn a_task_keeps_running_while_a_retained_generation_has_its_template() {
     let mut world = World::new();
     let agent = world.agent(4, 1024);
     let web = service("web");
@@ -222,7 +222,7 @@ fn a_task_runs_on_while_a_kept_generation_has_its_template() {
 }
 
 #[test]
-fn a_task_of_the_good_generation_runs_on_however_old_it_is() {
+fn a_task_of_the_good_generation_keeps_running_however_old_it_is() {
     let mut world = World::new();
     let agent = world.agent(4, 1024);
     let web = service("web");
@@ -241,7 +241,7 @@ fn a_task_of_the_good_generation_runs_on_however_old_it_is() {
 }
 
 #[test]
-fn enforced_drift_is_told_to_the_agent() {
+fn the_enforce_drift_policy_is_sent_to_the_agent() {
     let mut world = World::new();
     let agent = world.agent(4, 1024);
     let web = service("web");
@@ -249,7 +249,7 @@ fn enforced_drift_is_told_to_the_agent() {
     let task = world.launch(&web, 0, agent);
     let order = assignment(&world.state, world.seen(task)).order;
     assert!(matches!(order, AssignedAction::Run(run) if run.is_drift_enforced));
-    world.set_by_hand(&web, "/spec/instances", json!(2));
+    world.set_manually(&web, "/spec/instances", json!(2));
     assert_eq!(
         world.task(task).assignment,
         1,
@@ -270,9 +270,9 @@ fn a_change_of_the_drift_policy_reaches_the_tasks_that_run() {
     let mut reported = desired(&web, spec("a", 2));
     reported.lifecycle.drift = DriftPolicy::Report;
     world.commit(vec![reported], Vec::new());
-    let told = assignment(&world.state, world.seen(task));
-    assert_eq!(told.generation, 2);
-    assert!(matches!(told.order, AssignedAction::Run(run) if !run.is_drift_enforced));
+    let assigned = assignment(&world.state, world.seen(task));
+    assert_eq!(assigned.generation, 2);
+    assert!(matches!(assigned.order, AssignedAction::Run(run) if !run.is_drift_enforced));
     let changed = world.state.changed_since(before.1).unwrap();
     assert!(changed.contains(&RowKey::Task(task)));
     assert_eq!(world.task(stopped), before.0, "it is asked to end already");

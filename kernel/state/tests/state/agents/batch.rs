@@ -5,7 +5,7 @@ use kelson_model::task::TaskState;
 use kelson_state::Reply;
 use kelson_state::command::{AgentBatch, AgentCommand, Command, RecordStatuses, SetAgentState};
 
-use crate::support::world::{World, service, session_over, spec, status};
+use crate::support::world::{World, service, session_end, spec, status};
 
 fn unreachable(agent: AgentId) -> AgentCommand {
     AgentCommand::State(SetAgentState {
@@ -18,7 +18,7 @@ fn unreachable(agent: AgentId) -> AgentCommand {
 }
 
 #[test]
-fn what_comes_together_counts_each_for_itself_and_in_its_order() {
+fn the_commands_of_a_batch_apply_independently_and_in_order() {
     let mut world = World::new();
     let (one, two) = (world.agent(8, 8192), world.agent(8, 8192));
     let web = service("web");
@@ -45,8 +45,8 @@ fn what_comes_together_counts_each_for_itself_and_in_its_order() {
     for done in [first, second, last] {
         assert!(matches!(done, Reply::Done { .. }), "{done:?}");
     }
-    assert_eq!(session_over(unknown), SessionEnd::UnknownAgent);
-    assert_eq!(session_over(older), SessionEnd::Superseded);
+    assert_eq!(session_end(unknown), SessionEnd::UnknownAgent);
+    assert_eq!(session_end(older), SessionEnd::Superseded);
     assert_eq!(world.the_agent(one).state, AgentState::Unreachable);
     assert_eq!(world.seen(task).state(), TaskState::Stopping);
 }

@@ -20,12 +20,12 @@ fn drain(agent: AgentId, deadline: Option<Millis>) -> Command {
 }
 
 #[test]
-fn a_drained_agent_gets_nothing_new_and_ends_nothing_by_itself() {
+fn a_draining_agent_gets_no_new_tasks_and_stops_none_by_itself() {
     let mut world = World::new();
     let agent = world.agent(4, 1024);
     let workload = world.serve(&service("web"), spec("a", 2));
     let task = world.launch(&service("web"), 0, agent);
-    world.as_person("alice", drain(agent, None));
+    world.apply_as_user("alice", drain(agent, None));
     let known = world.the_agent(agent);
     assert_eq!(known.free().cpus.0, 0);
     assert_eq!(known.drain.as_ref().unwrap().by.actor, "alice");
@@ -58,7 +58,7 @@ fn a_cordoned_agent_keeps_its_tasks_and_refuses_launches_until_it_is_resumed() {
 }
 
 #[test]
-fn what_a_drain_has_left_is_ended_at_its_deadline_and_not_before() {
+fn remaining_tasks_are_stopped_at_the_drain_deadline_and_not_before() {
     let mut world = World::new();
     let agent = world.agent(4, 1024);
     world.serve(&service("web"), spec("a", 2));
@@ -79,14 +79,14 @@ fn what_a_drain_has_left_is_ended_at_its_deadline_and_not_before() {
     assert!(!world.seen(task).is_stopped_manually());
     // Nothing more is due.
     assert_eq!(world.state.next_deadline(&world.the_agent(agent)), None);
-    world.say(task, TaskState::Killed);
+    world.report_state(task, TaskState::Killed);
     world.done(Command::ResumeAgent(ResumeAgent { agent }));
     let next = world.launch(&service("web"), 0, agent);
     assert_eq!(world.task(next).attempts, 1, "it was no failure");
 }
 
 #[test]
-fn only_an_agent_that_cannot_be_reached_is_declared_gone() {
+fn only_an_unreachable_agent_can_be_declared_gone() {
     let mut world = World::new();
     let agent = world.agent(4, 1024);
     world.serve(&service("web"), spec("a", 1));

@@ -21,7 +21,7 @@ use kelson_state::report::{
 use serde_json::json;
 
 use crate::support::world::{
-    World, launch, machine, service, spec, status, through_snapshot, with_ports,
+    World, launch, node_description, service, spec, status, through_snapshot, with_ports,
 };
 
 fn ip(node: u8) -> IpAddr {
@@ -33,7 +33,7 @@ fn cluster(nodes: u8) -> World {
     for node in 1..=nodes {
         world.attach(AgentDescription {
             address: ip(node).to_string(),
-            ..machine(4, 1024)
+            ..node_description(4, 1024)
         });
     }
     world
@@ -117,7 +117,7 @@ fn pressure_refuses_launches_until_it_is_cleared_or_the_agent_restarts() {
         agent: Some(agent),
         token,
         incarnation: 2,
-        description: machine(4, 1024),
+        description: node_description(4, 1024),
         cluster: String::new(),
     }));
     assert_eq!(world.the_agent(agent).health, None);
@@ -138,7 +138,7 @@ fn a_duplicate_name_and_an_unused_binary_show_in_the_status() {
     world.attach(AgentDescription {
         name: "other".to_owned(),
         attributes: [(NEWER_BINARY_ATTRIBUTE.to_owned(), "9.0.0".to_owned())].into(),
-        ..machine(4, 1024)
+        ..node_description(4, 1024)
     });
     assert_eq!(rows(&world), ["agt_3 NewerBinaryUnused"]);
 }
@@ -212,7 +212,7 @@ fn serving() -> (World, TaskId) {
     let ports = json!([{"name": "http"}, {"name": "admin", "port": 81}]);
     let workload = world.serve(&web, with_ports(spec("a", 1), ports));
     let task = world.launch(&web, 0, agent);
-    world.say(task, TaskState::Running);
+    world.report_state(task, TaskState::Running);
     world.operate(
         "default",
         vec![Op::SetStatus {

@@ -1,4 +1,4 @@
-//! Agents against what an AgentPool expects of them.
+//! Drift between agents and their AgentPool.
 
 use kelson_model::agent::AgentState;
 use kelson_model::object::ObjectKey;
@@ -6,7 +6,7 @@ use kelson_model::pool::AGENT_POOL;
 use kelson_state::report::drift_report;
 use serde_json::{Value, json};
 
-use crate::support::world::{World, desired, machine, ns};
+use crate::support::world::{World, desired, node_description, ns};
 
 fn expecting(spec: Value) -> World {
     let mut world = World::new();
@@ -16,7 +16,7 @@ fn expecting(spec: Value) -> World {
 }
 
 fn attach(world: &mut World, name: &str, driver: Option<&str>) -> kelson_model::id::AgentId {
-    let mut description = machine(4, 1024);
+    let mut description = node_description(4, 1024);
     name.clone_into(&mut description.name);
     let attributes = driver.map(|it| ("driver".to_owned(), it.to_owned()));
     description.attributes.extend(attributes);
@@ -32,7 +32,7 @@ fn differing(world: &World) -> Vec<String> {
 }
 
 #[test]
-fn an_agent_of_a_pool_that_is_otherwise_or_missing_is_drift_and_no_other_is() {
+fn a_missing_or_mismatched_agent_of_a_pool_is_drift_and_no_other_is() {
     let mut world = expecting(json!({
         "select": {"machine": "gpu-*"}, "attributes": {"driver": "550.*"}, "atLeast": 2,
     }));
@@ -55,7 +55,7 @@ fn an_agent_of_a_pool_that_is_otherwise_or_missing_is_drift_and_no_other_is() {
 }
 
 #[test]
-fn of_many_that_differ_a_hundred_are_listed_and_the_others_counted() {
+fn a_hundred_mismatched_agents_are_listed_and_the_rest_are_counted() {
     let mut world = expecting(json!({"attributes": {"driver": "*"}}));
     for number in 0..200 {
         attach(&mut world, &format!("gpu-{number}"), None);

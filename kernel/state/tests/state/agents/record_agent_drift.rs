@@ -5,7 +5,7 @@ use kelson_model::task::TaskState;
 use kelson_state::command::{Command, RecordAgentDrift};
 use serde_json::json;
 
-use crate::support::world::{World, is_unchanged, service, session_over, spec};
+use crate::support::world::{World, is_unchanged, service, session_end, spec};
 
 fn with_task() -> (World, TaskId) {
     let mut world = World::new();
@@ -28,7 +28,7 @@ fn seen(world: &World, task: TaskId, live: u64, is_healed: bool) -> RecordAgentD
 }
 
 #[test]
-fn the_same_difference_is_one_item_that_counts() {
+fn repeated_drift_is_one_item_with_a_count() {
     let (mut world, task) = with_task();
     for live in [1, 2] {
         world.done(Command::RecordAgentDrift(seen(&world, task, live, false)));
@@ -40,7 +40,7 @@ fn the_same_difference_is_one_item_that_counts() {
 }
 
 #[test]
-fn a_difference_that_is_gone_is_healed_and_the_next_one_is_another() {
+fn drift_that_disappears_is_healed_and_a_recurrence_is_a_new_item() {
     let (mut world, task) = with_task();
     world.done(Command::RecordAgentDrift(seen(&world, task, 1, false)));
     world.done(Command::RecordAgentDrift(seen(&world, task, 64, true)));
@@ -51,23 +51,23 @@ fn a_difference_that_is_gone_is_healed_and_the_next_one_is_another() {
 }
 
 #[test]
-fn a_difference_that_was_healed_before_it_was_told_is_kept_too() {
+fn drift_that_healed_before_it_was_reported_is_recorded() {
     let (mut world, task) = with_task();
     world.done(Command::RecordAgentDrift(seen(&world, task, 1, true)));
     assert_eq!(world.state.drift[0].state, DriftState::Healed);
 }
 
 #[test]
-fn what_was_open_of_a_task_heals_with_its_end() {
+fn the_open_drift_of_a_task_heals_when_it_terminates() {
     let (mut world, task) = with_task();
     world.done(Command::RecordAgentDrift(seen(&world, task, 1, false)));
-    world.say(task, TaskState::Killed);
+    world.report_state(task, TaskState::Killed);
     assert_eq!(world.state.drift.len(), 1);
     assert_eq!(world.state.drift[0].state, DriftState::Healed);
 }
 
 #[test]
-fn what_agents_see_is_kept_up_to_a_number_of_bytes_and_the_rest_is_said() {
+fn agent_drift_is_limited_in_bytes_and_the_overflow_is_reported() {
     const KEPT: usize = 512 << 10;
     const ONE: usize = 16 << 10;
     let (mut world, task) = with_task();
@@ -83,7 +83,7 @@ fn what_agents_see_is_kept_up_to_a_number_of_bytes_and_the_rest_is_said() {
         let mut open = world.state.drift.iter();
         open.any(|item| item.state == DriftState::Open && item.fields[0].path == path)
     };
-    let is_said = |world: &World| {
+    let is_reported = |world: &World| {
         let last = world.state.events.back().unwrap();
         last.message.contains("drift report is full")
     };
@@ -91,7 +91,7 @@ fn what_agents_see_is_kept_up_to_a_number_of_bytes_and_the_rest_is_said() {
     for n in 0..=last {
         let command = about(&world, n, false);
         world.done(command);
-        assert_eq!(is_said(&world), !has(&world, n), "{n}");
+        assert_eq!(is_reported(&world), !has(&world, n), "{n}");
     }
     let items = world.state.drift.iter();
     let bytes = items.map(|item| serde_json::to_vec(&**item).unwrap().len());
@@ -103,18 +103,18 @@ fn what_agents_see_is_kept_up_to_a_number_of_bytes_and_the_rest_is_said() {
     let again = about(&world, last, false);
     world.done(again);
     assert!(has(&world, last) && !has(&world, 0));
-    // What matters more takes the place of the newest.
+    // A more severe item evicts the newest.
     let replaced = RecordAgentDrift {
         field: "run/files/bin/web".to_owned(),
         live: json!("x".repeat(ONE)),
         ..seen(&world, task, 1, false)
     };
     world.done(Command::RecordAgentDrift(replaced));
-    assert!(!is_said(&world) && has(&world, 1) && !has(&world, last));
+    assert!(!is_reported(&world) && has(&world, 1) && !has(&world, last));
 }
 
 #[test]
-fn what_runs_and_what_git_may_do_is_severe_and_a_task_that_was_ended_is_not() {
+fn drift_of_programs_and_source_permissions_is_severe_and_a_stopped_task_is_not() {
     use Severity::{High, Low, Medium};
     let (mut world, task) = with_task();
     world.done(Command::RecordAgentDrift(seen(&world, task, 1, false)));
@@ -137,14 +137,14 @@ fn what_runs_and_what_git_may_do_is_severe_and_a_task_that_was_ended_is_not() {
 }
 
 #[test]
-fn an_older_session_and_the_task_of_another_agent_say_nothing() {
+fn drift_from_an_older_session_or_for_another_agents_task_is_ignored() {
     let (mut world, task) = with_task();
     let older = RecordAgentDrift {
         incarnation: 0,
         ..seen(&world, task, 1, false)
     };
     assert_eq!(
-        session_over(world.apply(Command::RecordAgentDrift(older))),
+        session_end(world.apply(Command::RecordAgentDrift(older))),
         SessionEnd::Superseded
     );
     let other = world.agent(1, 64);

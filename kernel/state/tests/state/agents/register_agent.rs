@@ -9,7 +9,7 @@ use kelson_state::command::{Command, RegisterAgent};
 use serde_json::json;
 
 use crate::support::world::{
-    World, is_unchanged, launch, machine, service, session_over, spec, with_ports,
+    World, is_unchanged, launch, node_description, service, session_end, spec, with_ports,
 };
 
 fn register(agent: Option<AgentId>, token: &str, incarnation: u64) -> RegisterAgent {
@@ -17,13 +17,13 @@ fn register(agent: Option<AgentId>, token: &str, incarnation: u64) -> RegisterAg
         agent,
         token: token.to_owned(),
         incarnation,
-        description: machine(4, 1024),
+        description: node_description(4, 1024),
         cluster: String::new(),
     }
 }
 
 fn over(world: &mut World, register: RegisterAgent) -> SessionEnd {
-    session_over(world.apply(Command::RegisterAgent(register)))
+    session_end(world.apply(Command::RegisterAgent(register)))
 }
 
 fn attached(world: &mut World, register: RegisterAgent) -> AgentId {
@@ -113,7 +113,7 @@ fn an_agent_that_attaches_again_keeps_its_tasks_and_their_ports() {
     let workload = world.serve(&service("web"), ported);
     world.launch(&service("web"), 0, agent);
     let mut again = register(Some(agent), "token-1", 2);
-    // The port that is held stands outside the new range.
+    // The allocated port is outside the new range.
     again.description.ports = PortRange {
         first: 30_000,
         last: 30_000,
@@ -133,7 +133,7 @@ fn an_agent_that_attaches_again_keeps_its_tasks_and_their_ports() {
 }
 
 #[test]
-fn an_agent_that_comes_back_smaller_is_given_nothing_more() {
+fn an_agent_that_returns_with_less_capacity_gets_no_further_tasks() {
     let mut world = World::new();
     let agent = world.agent(4, 1024);
     let workload = world.serve(&service("web"), spec("a", 4));
@@ -141,14 +141,14 @@ fn an_agent_that_comes_back_smaller_is_given_nothing_more() {
         world.launch(&service("web"), slot, agent);
     }
     let smaller = RegisterAgent {
-        description: machine(2, 1024),
+        description: node_description(2, 1024),
         ..register(Some(agent), "token-1", 2)
     };
     world.apply(Command::RegisterAgent(smaller));
-    // Not even of what there would be enough.
+    // Not even a resource of which it has enough.
     assert_eq!(world.the_agent(agent).free(), Resources::default());
-    let told = world.state.events.last().unwrap();
-    assert!(told.message.contains("keep running"), "{}", told.message);
+    let event = world.state.events.last().unwrap();
+    assert!(event.message.contains("keep running"), "{}", event.message);
     let refusals = world.operate("default", vec![launch(workload, 1, 3, agent)]);
     assert_eq!(refusals[0].reason, "not enough free capacity on the agent");
     assert_eq!(

@@ -1,4 +1,4 @@
-//! When tasks whose agents are away count as lost, and when none does.
+//! When tasks on unreachable agents count as lost, and when none does.
 
 use kelson_model::agent::AgentState;
 use kelson_model::id::{AgentId, Index, TaskId};
@@ -9,7 +9,7 @@ use kelson_state::command::{Command, ProcessAgentDeadlines, RegisterAgent};
 use kelson_state::{Entry, LEASE, State, apply};
 use serde_json::{Value, json};
 
-use crate::support::world::{World, machine, service, spec};
+use crate::support::world::{World, node_description, service, spec};
 
 fn waiting(replace_after: &str) -> Value {
     let mut spec = spec("a", 1);
@@ -32,27 +32,27 @@ impl World {
         self.task(task).state == TaskState::Lost
     }
 
-    fn come_back(&mut self, agent: AgentId) {
+    fn reconnect(&mut self, agent: AgentId) {
         let known = self.the_agent(agent);
         self.apply(Command::RegisterAgent(RegisterAgent {
             agent: Some(agent),
             token: known.token.to_string(),
             incarnation: known.incarnation,
-            description: machine(4, 1024),
+            description: node_description(4, 1024),
             cluster: String::new(),
         }));
     }
 }
 
 #[test]
-fn a_task_is_lost_when_its_workload_waits_no_longer_and_never_before() {
+fn a_task_is_lost_at_its_workloads_timeout_and_never_before() {
     let mut world = World::new();
     let (agent, _other) = (world.agent(4, 1024), world.agent(4, 1024));
     world.serve(&service("soon"), waiting("20s"));
     world.serve(&service("later"), waiting("5m"));
     world.serve(&service("never"), waiting("never"));
     let tasks = ["soon", "later", "never"].map(|name| world.launch(&service(name), 0, agent));
-    world.say(tasks[0], TaskState::Running);
+    world.report_state(tasks[0], TaskState::Running);
     world.settle(agent);
     world.set_agent(agent, AgentState::Unreachable);
     let lost = |world: &World| tasks.map(|task| world.is_lost(task));
@@ -73,8 +73,8 @@ fn a_task_is_lost_when_its_workload_waits_no_longer_and_never_before() {
     let exit = world.task(tasks[0]).exit.unwrap();
     assert_eq!(exit.cause, Some(ExitCause::AgentGone));
     assert_eq!(exit.reason, "its agent was unreachable for 20s");
-    // It comes back: what was given up is nobody's any more, the others go on.
-    world.come_back(agent);
+    // The agent returns: its lost tasks stay lost, and the others keep running.
+    world.reconnect(agent);
     let left: Vec<TaskId> = full_assignment(&world.state, agent)
         .iter()
         .map(|one| one.task)
@@ -85,7 +85,7 @@ fn a_task_is_lost_when_its_workload_waits_no_longer_and_never_before() {
 }
 
 #[test]
-fn how_long_is_waited_is_what_git_said_last_without_a_new_task() {
+fn the_timeout_comes_from_the_latest_commit_without_a_new_task() {
     let mut world = World::new();
     let (agent, _other) = (world.agent(4, 1024), world.agent(4, 1024));
     world.serve(&service("web"), waiting("never"));
@@ -100,7 +100,7 @@ fn how_long_is_waited_is_what_git_said_last_without_a_new_task() {
 }
 
 #[test]
-fn what_is_fenced_is_lost_once_it_has_ended_however_soon_it_is_to_be_replaced() {
+fn a_fenced_task_is_lost_only_after_it_has_stopped_however_short_its_timeout() {
     let mut world = World::new();
     let (agent, _other) = (world.agent(4, 1024), world.agent(4, 1024));
     let spec = |grace: &str, tasks: &str| {
@@ -113,7 +113,7 @@ fn what_is_fenced_is_lost_once_it_has_ended_however_soon_it_is_to_be_replaced() 
     world.serve(&service("fenced"), spec("2m", "fence"));
     let tasks = ["kept", "fenced"].map(|name| world.launch(&service(name), 0, agent));
     world.set_agent(agent, AgentState::Unreachable);
-    // An agent that says itself that it ends may have a lease still.
+    // An agent that announces its own shutdown may still have a lease.
     world.wait(LEASE.0 + 120_000);
     world.settle(agent);
     assert_eq!(tasks.map(|task| world.is_lost(task)), [true, false]);
@@ -124,7 +124,7 @@ fn what_is_fenced_is_lost_once_it_has_ended_however_soon_it_is_to_be_replaced() 
 }
 
 #[test]
-fn an_agent_is_not_gone_before_what_is_fenced_there_has_ended() {
+fn an_agent_is_not_declared_gone_before_its_fenced_tasks_have_stopped() {
     let mut world = World::new();
     let agent = world.agent(4, 1024);
     let mut spec = waiting("never");
@@ -136,8 +136,8 @@ fn an_agent_is_not_gone_before_what_is_fenced_there_has_ended() {
     let gone = Command::DeclareGone(DeclareGone { agent });
     world.wait(LEASE.0 + 120_000);
     let refused = world.refused(gone.clone());
-    let says_when = format!("{task} is fenced, and may run on {agent} for ");
-    assert!(refused.message.starts_with(&says_when), "{refused}");
+    let deadline_message = format!("{task} is fenced, and may run on {agent} for ");
+    assert!(refused.message.starts_with(&deadline_message), "{refused}");
     assert!(!world.is_lost(task));
     world.wait(20_000);
     world.done(gone);
@@ -145,7 +145,7 @@ fn an_agent_is_not_gone_before_what_is_fenced_there_has_ended() {
 }
 
 #[test]
-fn nothing_is_lost_while_nobody_else_is_there() {
+fn no_task_is_lost_while_no_agent_is_reachable() {
     let mut world = World::new();
     let agent = world.agent(4, 1024);
     world.serve(&service("web"), waiting("20s"));
@@ -154,14 +154,17 @@ fn nothing_is_lost_while_nobody_else_is_there() {
     world.wait(1_000_000);
     world.settle(agent);
     assert!(!world.is_lost(task));
-    assert!(!world.has_event("LossesHeld"), "one machine is no storm");
+    assert!(
+        !world.has_event("LossesHeld"),
+        "one node is no mass failure"
+    );
     world.agent(4, 1024);
     world.settle(agent);
     assert!(world.is_lost(task));
 }
 
 #[test]
-fn machines_that_die_one_after_another_are_no_broken_network() {
+fn nodes_that_fail_one_by_one_are_not_a_mass_failure() {
     let mut world = World::new();
     let agents: Vec<AgentId> = (0..6).map(|_| world.agent(4, 1024)).collect();
     for agent in &agents[..5] {
@@ -173,7 +176,7 @@ fn machines_that_die_one_after_another_are_no_broken_network() {
     assert_eq!(world.state.losses().away, 0);
 }
 
-/// A cluster of so many agents with a task each, without a look at the invariants.
+/// A cluster of this many agents with one task each. The invariants are not checked.
 fn fleet(count: u64) -> World {
     let mut world = World::new();
     world.serve(&service("web"), waiting("1m"));
@@ -184,7 +187,7 @@ fn fleet(count: u64) -> World {
                 agent: None,
                 token: format!("t{number}"),
                 incarnation: 1,
-                description: machine(4, 1024),
+                description: node_description(4, 1024),
                 cluster: String::new(),
             }),
         );
@@ -213,7 +216,7 @@ fn mark(world: &mut World, agent: u64, state: AgentState) {
 }
 
 #[test]
-fn where_too_many_go_at_once_nothing_is_lost_until_enough_are_back() {
+fn in_a_mass_failure_no_task_is_lost_until_enough_agents_return() {
     for (count, most) in [(3, 1), (10, 2), (10_000, 2500)] {
         let mut world = fleet(count);
         let task = world.launch(&service("web"), 0, AgentId(1));
@@ -241,7 +244,7 @@ fn where_too_many_go_at_once_nothing_is_lost_until_enough_are_back() {
 }
 
 #[test]
-fn how_many_may_be_lost_at_once_is_a_setting() {
+fn the_loss_limit_is_configurable() {
     let mut world = fleet(10);
     for agent in 1..=5 {
         mark(&mut world, agent, AgentState::Unreachable);
@@ -279,7 +282,7 @@ fn simulated_agents_beside_real_ones_take_no_tasks_and_cause_no_mass_failure() {
     use kelson_model::agent::{SIMULATED, TAKES_TASKS};
     let mut world = World::new();
     let simulate = |world: &mut World, mode: &str| {
-        let mut description = machine(4, 1024);
+        let mut description = node_description(4, 1024);
         description
             .attributes
             .insert(SIMULATED.to_owned(), mode.to_owned());
@@ -302,7 +305,7 @@ fn simulated_agents_beside_real_ones_take_no_tasks_and_cause_no_mass_failure() {
         world.state.losses().exceed_limit(),
         "no real agent could take over"
     );
-    world.come_back(real);
+    world.reconnect(real);
     for agent in all {
         world.set_agent(agent, AgentState::Unreachable);
     }

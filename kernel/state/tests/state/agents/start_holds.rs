@@ -10,7 +10,7 @@ use kelson_state::report::object_status;
 use kelson_state::{Records, StartHold};
 
 use crate::support::world::{
-    World, keeper, service, spec, template, through_snapshot, with_volume,
+    World, service, spec, template, through_snapshot, volume_agent, with_volume,
 };
 
 /// A world with rows in the tables of an unfinished restore, for the codec's samples.
@@ -109,7 +109,7 @@ fn a_replicated_workload_waits_only_in_an_occupied_slot() {
 #[test]
 fn no_member_with_a_volume_starts_beside_an_unmanaged_one() {
     let mut world = World::new();
-    let agent = world.attach(keeper(4, 1024));
+    let agent = world.attach(volume_agent(4, 1024));
     world.serve(&service("db"), with_volume(template("a", 100, 16), 1));
     let primary = world.launch(&service("db"), 0, agent);
     world.state = world.state.restored_as("another", 1000, &[]);
@@ -130,7 +130,7 @@ fn a_missing_singleton_waits_for_a_late_report() {
         let (mut world, [own, other], tasks) = restored(1);
         report(&mut world, own, None);
         report(&mut world, other, None);
-        world.say(tasks[0], TaskState::Lost);
+        world.report_state(tasks[0], TaskState::Lost);
         let fresh = world.agent(4, 1024);
         let next = world.launch(&service("web"), 0, fresh);
         world.state = through_snapshot(&world.state);
@@ -158,7 +158,7 @@ fn a_singleton_that_is_found_or_declared_gone_needs_no_release() {
         let (mut world, [agent, _], tasks) = restored(1);
         assert_eq!(world.state.unaccounted.len(), 1);
         match state {
-            Some(state) => world.say(tasks[0], state),
+            Some(state) => world.report_state(tasks[0], state),
             None => world.done(Command::DeclareGone(DeclareGone { agent })),
         }
         assert!(world.state.unaccounted.is_empty());
@@ -208,7 +208,7 @@ fn a_run_waits_for_the_finish_and_for_unmanaged_tasks_in_any_slot() {
     world.state.hold_until_finished();
     report(&mut world, agent, None);
     // The old cluster may have started other indexes while this one ran.
-    world.say(first, TaskState::Running);
+    world.report_state(first, TaskState::Running);
     let fresh = world.agent(4, 1024);
     let next = world.launch(&job, 1, fresh);
     assert_eq!(hold(&world, next), Some(StartHold::Unaccounted));

@@ -8,7 +8,7 @@ use kelson_state::record::MAX_UNKNOWN_TASKS;
 
 use crate::support::world::{World, service, spec};
 
-fn told(agent: AgentId, tasks: impl Iterator<Item = u64>) -> Command {
+fn report_unknown(agent: AgentId, tasks: impl Iterator<Item = u64>) -> Command {
     Command::RecordUnknownTasks(RecordUnknownTasks {
         addresses: Vec::new(),
         agent,
@@ -20,12 +20,12 @@ fn told(agent: AgentId, tasks: impl Iterator<Item = u64>) -> Command {
 }
 
 #[test]
-fn tasks_that_nobody_here_launched_are_known_and_end_by_name_alone() {
+fn unknown_tasks_are_recorded_and_stopped_only_on_request() {
     let mut world = World::new();
     let agent = world.agent(4, 1024);
     world.serve(&service("web"), spec("a", 1));
     let own = world.launch(&service("web"), 0, agent);
-    world.done(told(agent, [own.0, 4711, 4712].into_iter()));
+    world.done(report_unknown(agent, [own.0, 4711, 4712].into_iter()));
     let ids = |world: &World| -> Vec<u64> {
         let unknown_tasks = world.state.unknown_tasks_on(agent);
         unknown_tasks.map(|(task, _)| task.0).collect()
@@ -33,18 +33,21 @@ fn tasks_that_nobody_here_launched_are_known_and_end_by_name_alone() {
     assert_eq!(ids(&world), [4711, 4712], "its own is none");
     world.done(Command::StopTask(StopTask { task: TaskId(4711) }));
     let before = world.state.index;
-    // It says so again, and what was asked for stays so.
-    world.done(told(agent, [4711, 4712].into_iter()));
+    // A repeated report keeps the stop request.
+    world.done(report_unknown(agent, [4711, 4712].into_iter()));
     let ending = |task| world.state.unknown_tasks[&agent][&TaskId(task)].is_stopping;
     assert!(ending(4711) && !ending(4712));
     assert!(world.state.index > before);
-    world.done(told(agent, [4712].into_iter()));
+    world.done(report_unknown(agent, [4712].into_iter()));
     assert_eq!(ids(&world), [4712]);
     let gone = world.refused(Command::StopTask(StopTask { task: TaskId(4711) }));
     assert_eq!(gone.code, Code::NoSuchTask);
-    world.done(told(agent, 10_000..10_000 + 2 * MAX_UNKNOWN_TASKS as u64));
+    world.done(report_unknown(
+        agent,
+        10_000..10_000 + 2 * MAX_UNKNOWN_TASKS as u64,
+    ));
     assert_eq!(ids(&world).len(), MAX_UNKNOWN_TASKS);
-    world.done(told(agent, [u64::MAX].into_iter()));
+    world.done(report_unknown(agent, [u64::MAX].into_iter()));
     let next = world.launch(&service("web"), 0, agent);
     assert_eq!(
         next.0,
@@ -59,7 +62,7 @@ fn a_new_cluster_waits_for_the_agents_and_its_orders_and_ids_are_newer() {
     let agent = world.agent(4, 1024);
     world.serve(&service("web"), spec("a", 1));
     let task = world.launch(&service("web"), 0, agent);
-    world.say(task, TaskState::Running);
+    world.report_state(task, TaskState::Running);
     let skipped = 1_000_000;
     let before = world.state.clone();
     let after = before.restored_as("another", skipped, &[]);

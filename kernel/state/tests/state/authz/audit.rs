@@ -1,4 +1,4 @@
-//! What somebody has asked for stands in the audit, and nothing else does.
+//! The audit log has the requests of users, and nothing else.
 
 use kelson_model::code::Code;
 use kelson_model::id::{Index, TaskId};
@@ -32,7 +32,7 @@ fn weigh(weight: u32) -> Command {
 }
 
 #[test]
-fn a_change_is_told_with_who_and_from_where_and_what_came_of_it_but_without_its_value() {
+fn an_audit_record_has_the_principal_address_and_result_but_no_value() {
     let mut world = World::new();
     world.serve(&service("web"), spec("a", 1));
     assert!(world.state.audit.is_empty(), "{:?}", world.state.audit);
@@ -45,14 +45,19 @@ fn a_change_is_told_with_who_and_from_where_and_what_came_of_it_but_without_its_
     assert!(matches!(world.apply_entry(&set), Reply::Done { .. }));
     let stop = asked(&world, Command::StopTask(stop));
     world.apply_entry(&stop);
-    let told = |deed: &AuditRecord| {
+    let summarize = |audit_record: &AuditRecord| {
         (
-            deed.action.clone(),
-            deed.target.clone(),
-            deed.refused.clone(),
+            audit_record.action.clone(),
+            audit_record.target.clone(),
+            audit_record.refused.clone(),
         )
     };
-    let rows: Vec<_> = world.state.audit.iter().map(|deed| told(deed)).collect();
+    let rows: Vec<_> = world
+        .state
+        .audit
+        .iter()
+        .map(|audit_record| summarize(audit_record))
+        .collect();
     let about = "Service default/web /spec/run/command".to_owned();
     let refused = Some(Code::NoSuchTask.into());
     assert_eq!(
@@ -69,7 +74,7 @@ fn a_change_is_told_with_who_and_from_where_and_what_came_of_it_but_without_its_
 }
 
 #[test]
-fn the_audit_keeps_what_it_says_and_tells_where_it_begins() {
+fn the_audit_log_is_bounded_and_reports_where_it_begins() {
     let mut world = World::new();
     let before = world.state.hashed();
     for number in 0..2 * u32::try_from(AuditRecord::MAX_RETAINED).unwrap() {

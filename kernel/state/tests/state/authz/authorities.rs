@@ -1,4 +1,4 @@
-//! ReplaceAuthority, FollowAuthorities.
+//! RotateCa and AcknowledgeCaRotation.
 
 use kelson_model::agent::AgentState;
 use kelson_model::code::Code;
@@ -46,54 +46,54 @@ fn world() -> World {
     world
 }
 
-fn believed(world: &World) -> String {
+fn trusted_cas(world: &World) -> String {
     world.state.authorities.as_ref().unwrap().trusted.concat()
 }
 
-/// A machine has followed the last step.
-fn follow(world: &World, machine: &str) -> Command {
+/// A node acknowledges the latest step.
+fn acknowledge(world: &World, node: &str) -> Command {
     Command::AcknowledgeCaRotation(AcknowledgeCaRotation {
-        node: machine.parse().unwrap(),
+        node: node.parse().unwrap(),
         since: world.state.authorities.as_ref().unwrap().since,
     })
 }
 
 #[test]
-fn no_step_is_taken_before_all_machines_have_followed_the_one_before() {
+fn a_ca_rotation_advances_only_after_all_nodes_acknowledge_the_previous_step() {
     let mut world = world();
     let agent = world.agent(1, 64).to_string();
     assert_eq!(world.refused(certify(false)).code, Code::CaRotationRefused);
     world.done(begin("second"));
-    assert_eq!(believed(&world), "first second ");
+    assert_eq!(trusted_cas(&world), "first second ");
     for step in [certify, drop_old] {
-        for machine in [agent.as_str(), "mbr_2", "mbr_3"] {
+        for node in [agent.as_str(), "mbr_2", "mbr_3"] {
             assert_eq!(world.refused(step(false)).code, Code::CaRotationRefused);
-            let follow = follow(&world, machine);
-            world.done(follow);
+            let acknowledge = acknowledge(&world, node);
+            world.done(acknowledge);
         }
         let restored = through_snapshot(&world.state);
         assert_eq!(restored.followers, world.state.followers);
         assert_eq!(restored.authorities, world.state.authorities);
         world.done(step(false));
     }
-    assert_eq!(believed(&world), "second ");
-    // The next one takes the place of that, whatever CA the member names that asks.
+    assert_eq!(trusted_cas(&world), "second ");
+    // The next CA replaces it, whichever CA the proposing member names.
     world.done(begin("third"));
-    assert_eq!(believed(&world), "second third ");
+    assert_eq!(trusted_cas(&world), "second third ");
 }
 
 #[test]
-fn agents_can_be_left_behind_and_members_cannot() {
+fn a_ca_rotation_can_skip_agents_but_not_members() {
     let mut world = world();
     let (gone, away) = (world.agent(1, 64), world.agent(1, 64));
     world.done(begin("second"));
     world.set_agent(gone, AgentState::Gone);
     world.set_agent(away, AgentState::Unreachable);
-    let second = follow(&world, "mbr_2");
+    let second = acknowledge(&world, "mbr_2");
     world.done(second);
     let refused = world.refused(certify(true));
     assert!(refused.message.contains("mbr_3"), "{refused}");
-    // One that was removed is awaited no more.
+    // A removed member is no longer awaited.
     let member = MemberId(3);
     world.done(Command::RemoveMember(RemoveMember { member }));
     let refused = world.refused(certify(false));
@@ -102,20 +102,20 @@ fn agents_can_be_left_behind_and_members_cannot() {
 }
 
 #[test]
-fn a_new_ca_whose_key_was_lost_is_replaced_before_it_certifies() {
+fn a_new_ca_whose_key_was_lost_is_replaced_before_it_issues_certificates() {
     let mut world = world();
     world.done(begin("lost"));
-    let late = follow(&world, "mbr_2");
+    let late = acknowledge(&world, "mbr_2");
     world.done(late.clone());
     world.done(begin("second"));
-    assert_eq!(believed(&world), "first second ");
-    let stranger = follow(&world, "agt_99");
-    for command in [late, stranger, certify(true)] {
+    assert_eq!(trusted_cas(&world), "first second ");
+    let unknown_agent = acknowledge(&world, "agt_99");
+    for command in [late, unknown_agent, certify(true)] {
         assert_eq!(world.refused(command).code, Code::CaRotationRefused);
     }
-    for machine in ["mbr_2", "mbr_3"] {
-        let follow = follow(&world, machine);
-        world.done(follow);
+    for node in ["mbr_2", "mbr_3"] {
+        let acknowledge = acknowledge(&world, node);
+        world.done(acknowledge);
     }
     world.done(certify(false));
     assert_eq!(world.refused(begin("third")).code, Code::CaRotationRefused);

@@ -1,4 +1,4 @@
-//! Who may do what, by the rules that a state holds.
+//! Role-based access control, by the rules in the state.
 
 use kelson_model::access::{Role, Subject};
 use kelson_model::code::{Code, ToldCode};
@@ -47,7 +47,7 @@ fn certified(name: &str, role: Role) -> Requester {
     known(name, proof)
 }
 
-/// Somebody with a token of this role, in a namespace where one is named.
+/// A caller with a token of this role, optionally limited to a namespace.
 fn with_token(
     world: &mut World,
     name: &str,
@@ -81,7 +81,7 @@ fn revoke(who: &str, namespace: Option<&str>) -> Command {
     })
 }
 
-/// Applies what must be done, without a look at all invariants.
+/// Applies a command that must succeed, without checking the invariants.
 fn quickly(world: &mut World, command: Command) {
     let entry = world.entry(Principal::kernel(), command);
     let index = Index(world.state.index.0 + 1);
@@ -89,7 +89,7 @@ fn quickly(world: &mut World, command: Command) {
     assert!(matches!(reply, Reply::Done { .. }), "{reply:?}");
 }
 
-/// The code by which somebody is refused; none where they may.
+/// The error code of a denial; `None` if the request is allowed.
 fn refused(world: &World, who: &Requester, role: Role, place: &AccessScope) -> Option<ToldCode> {
     let outcome = rules(world).authorize(who, &[role], place);
     outcome.err().map(|refusal| refusal.code)
@@ -99,12 +99,12 @@ fn denied() -> Option<ToldCode> {
     Some(Code::Denied.into())
 }
 
-fn not_known() -> Option<ToldCode> {
+fn unauthenticated() -> Option<ToldCode> {
     Some(Code::Unauthenticated.into())
 }
 
 #[test]
-fn a_role_in_a_namespace_holds_there_and_below() {
+fn a_role_applies_in_its_namespace_and_descendants() {
     let mut world = World::new();
     let (reader, _) = with_token(&mut world, "alice", Role::Reader, Some("shop"));
     let may = |role, place| refused(&world, &reader, role, &place);
@@ -126,17 +126,17 @@ fn a_role_in_a_namespace_holds_there_and_below() {
         refused(&world, &admin, Role::Operator, &AccessScope::ClusterWide),
         None
     );
-    let stranger = refused(
+    let anonymous = refused(
         &world,
         &Requester::Anonymous(None),
         Role::Reader,
         &AccessScope::Unscoped,
     );
-    assert_eq!(stranger, not_known());
+    assert_eq!(anonymous, unauthenticated());
 }
 
 #[test]
-fn grants_add_to_what_a_token_says_until_they_are_revoked() {
+fn grants_extend_the_role_of_a_token_until_they_are_revoked() {
     let mut world = World::new();
     let (alice, _) = with_token(&mut world, "alice", Role::Reader, None);
     let shop = AccessScope::In(ns("shop/checkout"));
@@ -162,7 +162,7 @@ fn grants_add_to_what_a_token_says_until_they_are_revoked() {
 }
 
 #[test]
-fn what_was_granted_to_the_name_of_a_token_leads_nobody_out_of_its_namespace() {
+fn a_grant_to_a_tokens_name_does_not_extend_it_beyond_its_namespace() {
     let mut world = World::new();
     world.done(grant("bob", Role::Admin, None));
     world.done(grant("eve", Role::Operator, Some("shop/checkout")));
@@ -183,7 +183,7 @@ fn what_was_granted_to_the_name_of_a_token_leads_nobody_out_of_its_namespace() {
 }
 
 #[test]
-fn nobody_is_granted_to_be_a_machine_and_no_machine_is_granted_anything() {
+fn node_roles_cannot_be_granted_and_nodes_get_no_grants() {
     let mut world = World::new();
     for bad in [
         grant("alice", Role::Agent, None),
@@ -193,17 +193,17 @@ fn nobody_is_granted_to_be_a_machine_and_no_machine_is_granted_anything() {
     ] {
         assert_eq!(world.refused(bad).code, Code::GrantRefused);
     }
-    // A person of that name is no way round it either.
+    // A user of that name cannot bypass it either.
     world.done(grant("web", Role::Operator, None));
-    let machine = certified("web", Role::Agent);
+    let node = certified("web", Role::Agent);
     assert_eq!(
-        refused(&world, &machine, Role::Operator, &AccessScope::Unscoped),
+        refused(&world, &node, Role::Operator, &AccessScope::Unscoped),
         denied()
     );
 }
 
 #[test]
-fn what_shows_who_somebody_is_has_to_hold_whenever_they_ask() {
+fn a_credential_is_validated_on_every_request() {
     let mut world = World::new();
     let (alice, token) = with_token(&mut world, "alice", Role::Admin, None);
     let (bob, _) = with_token(&mut world, "bob", Role::Reader, None);
@@ -211,16 +211,25 @@ fn what_shows_who_somebody_is_has_to_hold_whenever_they_ask() {
     world.done(grant("alice", Role::Operator, None));
     world.done(Command::RevokeToken(RevokeToken { token }));
     let place = AccessScope::Unscoped;
-    assert_eq!(refused(&world, &alice, Role::Reader, &place), not_known());
+    assert_eq!(
+        refused(&world, &alice, Role::Reader, &place),
+        unauthenticated()
+    );
     assert_eq!(refused(&world, &bob, Role::Reader, &place), None);
     assert_eq!(refused(&world, &agent, Role::Agent, &place), None);
     world.now = ClusterTime(1_000_000);
-    assert_eq!(refused(&world, &bob, Role::Reader, &place), not_known());
-    assert_eq!(refused(&world, &agent, Role::Agent, &place), not_known());
+    assert_eq!(
+        refused(&world, &bob, Role::Reader, &place),
+        unauthenticated()
+    );
+    assert_eq!(
+        refused(&world, &agent, Role::Agent, &place),
+        unauthenticated()
+    );
 }
 
 #[test]
-fn a_change_that_rules_have_allowed_which_are_not_in_force_any_more_is_not_made() {
+fn a_change_authorized_under_outdated_rules_is_not_applied() {
     let mut world = World::new();
     world.done(grant("alice", Role::Admin, None));
     let weigh = |weight| {
@@ -243,13 +252,13 @@ fn a_change_that_rules_have_allowed_which_are_not_in_force_any_more_is_not_made(
     let late = asked(&world, before, weigh(7));
     assert_eq!(world.apply_entry(&late), Reply::RulesChanged);
     assert!(is_unchanged(&state, &world.state));
-    // Nothing is remembered of it: decided again, it is a new request.
+    // The reply is not cached: once authorized again, it is a new request.
     let again = asked(&world, world.state.rules, weigh(7));
     assert!(matches!(world.apply_entry(&again), Reply::Done { .. }));
 }
 
 #[test]
-fn people_of_a_provider_have_what_they_and_their_groups_were_granted_and_nothing_else() {
+fn users_of_a_provider_have_only_their_own_and_their_groups_grants() {
     let mut world = World::new();
     let proof = CallerCredential::Provided {
         groups: vec!["group:shop".parse().unwrap()],
@@ -275,7 +284,7 @@ fn people_of_a_provider_have_what_they_and_their_groups_were_granted_and_nothing
     assert_eq!(refused(&world, &alice, Role::Reader, &shop), denied());
     world.done(grant("group:shop", Role::Operator, Some("shop")));
     world.done(grant("oidc:alice", Role::Reader, Some("data")));
-    // That name is somebody else's.
+    // That name belongs to another subject.
     world.done(grant("alice", Role::Admin, None));
     assert_eq!(refused(&world, &alice, Role::Operator, &shop), None);
     assert_eq!(refused(&world, &alice, Role::Operator, &data), denied());
@@ -295,11 +304,14 @@ fn people_of_a_provider_have_what_they_and_their_groups_were_granted_and_nothing
     world.done(Command::Unlock(Unlock { who }));
     assert_eq!(refused(&world, &overage, Role::Reader, &data), None);
     world.done(set(None));
-    assert_eq!(refused(&world, &alice, Role::Reader, &data), not_known());
+    assert_eq!(
+        refused(&world, &alice, Role::Reader, &data),
+        unauthenticated()
+    );
 }
 
 #[test]
-fn who_is_locked_out_is_refused_whatever_they_show_until_they_are_let_in() {
+fn a_locked_out_subject_is_denied_with_any_credential_until_unlocked() {
     let mut world = World::new();
     let (alice, _) = with_token(&mut world, "alice", Role::Admin, None);
     let same = certified("alice", Role::Admin);
@@ -336,7 +348,7 @@ fn who_is_locked_out_is_refused_whatever_they_show_until_they_are_let_in() {
 }
 
 #[test]
-fn a_restored_cluster_lets_its_first_administrator_and_its_new_members_in() {
+fn a_restored_cluster_admits_its_first_administrator_and_its_new_members() {
     let mut world = World::new();
     let who = "admin".parse().unwrap();
     world.done(Command::LockOut(LockOut { who }));
@@ -353,7 +365,7 @@ fn a_restored_cluster_lets_its_first_administrator_and_its_new_members_in() {
 }
 
 #[test]
-fn a_lockout_is_forgotten_once_nothing_that_it_is_about_can_hold() {
+fn a_lockout_is_deleted_once_its_credentials_have_expired() {
     let mut world = World::new();
     let lock = |who: &str| {
         let who = who.parse().unwrap();
@@ -374,7 +386,7 @@ fn a_lockout_is_forgotten_once_nothing_that_it_is_about_can_hold() {
 }
 
 #[test]
-fn a_member_that_was_removed_is_told_so_and_let_in_nowhere_else() {
+fn a_removed_member_learns_of_its_removal_and_is_denied_everything_else() {
     let mut world = World::new();
     let mut admitted = |name: &str| {
         let description = MemberDescription {
@@ -403,15 +415,15 @@ fn a_member_that_was_removed_is_told_so_and_let_in_nowhere_else() {
 }
 
 #[test]
-fn a_right_is_told_with_what_gives_it() {
+fn a_role_binding_is_reported_with_its_origin() {
     let mut world = World::new();
     let (_, token) = with_token(&mut world, "alice", Role::Reader, None);
     world.done(grant("alice", Role::Operator, Some("shop")));
     let who: Subject = "alice".parse().unwrap();
     let rights = rules(&world).rights_of(&who);
     let by = |role, place| {
-        let judged = find_binding("alice", &rights, &[role], &place);
-        judged.map(|right| right.map(|right| right.origin.clone()))
+        let binding = find_binding("alice", &rights, &[role], &place);
+        binding.map(|right| right.map(|right| right.origin.clone()))
     };
     assert_eq!(
         by(Role::Reader, AccessScope::ClusterWide),
@@ -432,7 +444,7 @@ fn a_right_is_told_with_what_gives_it() {
 }
 
 #[test]
-fn no_more_roles_are_granted_than_are_kept() {
+fn the_number_of_grants_is_limited() {
     let mut world = World::new();
     for number in 0..MAX_GRANTS {
         let who = format!("person-{number}");
@@ -445,18 +457,18 @@ fn no_more_roles_are_granted_than_are_kept() {
 }
 
 #[test]
-fn a_person_is_named_by_the_connection_and_a_member_passes_on_who_asked() {
-    let said = Principal::new("mallory", "cli");
-    let named = certified("alice", Role::Operator).principal(said.clone());
+fn a_user_is_identified_by_the_connection_and_a_member_forwards_the_principal() {
+    let claimed = Principal::new("mallory", "cli");
+    let named = certified("alice", Role::Operator).principal(claimed.clone());
     assert_eq!(named, Principal::new("alice", "cli"));
     assert_eq!(
-        certified("mbr_1", Role::Member).principal(said.clone()),
-        said
+        certified("mbr_1", Role::Member).principal(claimed.clone()),
+        claimed
     );
 }
 
 #[test]
-fn what_is_done_by_a_token_names_the_token_whatever_its_bearer_says() {
+fn the_principal_includes_the_token_id_whatever_its_bearer_claims() {
     let bearer = known("alice", CallerCredential::Token(TokenId(7)));
     let named = bearer.principal(Principal::new("alice", "cli"));
     assert_eq!(named.to_string(), "alice (tok_7, cli)");

@@ -14,7 +14,7 @@ use kelson_state::command::{
 use kelson_state::record::MAX_TOKENS;
 use kelson_state::{Entry, Reply};
 
-use crate::support::world::{World, machine, ns, secret_of, session_over};
+use crate::support::world::{World, node_description, ns, secret_of, session_end};
 
 fn create(role: Role, uses: u32) -> CreateToken {
     CreateToken {
@@ -51,7 +51,7 @@ fn refused(world: &mut World, command: Command) {
 }
 
 #[test]
-fn by_a_token_for_one_machine_one_joins_and_may_ask_again() {
+fn a_single_use_token_admits_one_node_which_may_retry() {
     let mut world = World::new();
     let token = world.token(create(Role::Agent, 1));
     let agent = joined(&mut world, joining(token, "one"));
@@ -91,7 +91,7 @@ fn a_name_is_taken_until_its_agent_is_gone() {
 }
 
 #[test]
-fn a_token_that_is_asked_for_again_is_the_same() {
+fn a_retried_token_request_returns_the_same_token() {
     let mut world = World::new();
     let asked = Command::CreateToken(create(Role::Agent, 1));
     let first = world.apply(asked.clone());
@@ -101,7 +101,7 @@ fn a_token_that_is_asked_for_again_is_the_same() {
 }
 
 #[test]
-fn with_one_key_several_agents_join_and_the_first_speaks_for_all() {
+fn several_agents_join_with_one_key_and_the_first_represents_all() {
     let mut world = World::new();
     let token = world.token(create(Role::Agent, 3));
     let of = |directory: &str| UseToken {
@@ -122,31 +122,34 @@ fn with_one_key_several_agents_join_and_the_first_speaks_for_all() {
 }
 
 #[test]
-fn a_token_that_is_unknown_expired_revoked_or_shown_with_another_secret_is_told_alike() {
+fn an_unknown_expired_revoked_or_mismatched_token_gets_the_same_refusal() {
     let mut world = World::new();
-    let mut told = Vec::new();
-    let mut tell = |world: &mut World, joining| {
+    let mut refusals = Vec::new();
+    let mut try_join = |world: &mut World, joining| {
         let refusal = world.refused(Command::UseToken(joining));
-        told.push(refusal);
+        refusals.push(refusal);
     };
-    tell(&mut world, joining(TokenId(4711), "one"));
+    try_join(&mut world, joining(TokenId(4711), "one"));
     let token = world.token(create(Role::Agent, 9));
     let guess = UseToken {
         hash: Digest::of(b"guess"),
         ..joining(token, "one")
     };
-    tell(&mut world, guess);
+    try_join(&mut world, guess);
     world.done(Command::RevokeToken(RevokeToken { token }));
-    tell(&mut world, joining(token, "one"));
+    try_join(&mut world, joining(token, "one"));
     refused(&mut world, Command::RevokeToken(RevokeToken { token }));
     let token = world.token(create(Role::Agent, 9));
     world.wait(60_000);
-    tell(&mut world, joining(token, "one"));
-    assert!(told.iter().all(|refusal| *refusal == told[0]), "{told:?}");
+    try_join(&mut world, joining(token, "one"));
+    assert!(
+        refusals.iter().all(|refusal| *refusal == refusals[0]),
+        "{refusals:?}"
+    );
 }
 
 #[test]
-fn a_token_expires_by_whichever_clock_says_so_first() {
+fn a_token_expires_by_whichever_clock_reaches_its_limit_first() {
     let mut world = World::new();
     let token = world.token(create(Role::Agent, 9));
     joined(&mut world, joining(token, "one"));
@@ -168,7 +171,7 @@ fn a_token_expires_by_whichever_clock_says_so_first() {
 }
 
 #[test]
-fn tokens_that_cannot_be_are_not_made() {
+fn invalid_tokens_are_not_created() {
     let mut world = World::new();
     let in_namespace = CreateToken {
         namespace: Some(ns("shop")),
@@ -178,7 +181,7 @@ fn tokens_that_cannot_be_are_not_made() {
         name: name.to_owned(),
         ..create(Role::Reader, 0)
     };
-    let living = |ttl| CreateToken {
+    let with_ttl = |ttl| CreateToken {
         ttl: Millis(ttl),
         ..create(Role::Reader, 0)
     };
@@ -193,19 +196,19 @@ fn tokens_that_cannot_be_are_not_made() {
         },
         named("al ice"),
         named(&"x".repeat(65)),
-        living(0),
-        living(367 * 24 * 3600 * 1000),
+        with_ttl(0),
+        with_ttl(367 * 24 * 3600 * 1000),
     ] {
         refused(&mut world, Command::CreateToken(wrong));
     }
     world.token(named("alice"));
-    // A person's lets no machine in.
+    // A user's token admits no node.
     let person = world.token(create(Role::Admin, 0));
     refused(&mut world, Command::UseToken(joining(person, "one")));
 }
 
 #[test]
-fn so_many_tokens_hold_at_a_time_and_those_that_have_expired_make_room() {
+fn the_number_of_valid_tokens_is_limited_and_expired_ones_are_evicted() {
     let mut world = World::new();
     for _ in 0..MAX_TOKENS {
         world.token(create(Role::Reader, 0));
@@ -219,13 +222,13 @@ fn so_many_tokens_hold_at_a_time_and_those_that_have_expired_make_room() {
 }
 
 #[test]
-fn namespaces_leave_tokens_to_each_other_and_to_the_cluster() {
+fn one_namespace_cannot_exhaust_the_token_limit() {
     let mut world = World::new();
     let within = |namespace: &str| CreateToken {
         namespace: Some(ns(namespace)),
         ..create(Role::Reader, 0)
     };
-    let is_too_much = |world: &mut World, namespace: &str| {
+    let exceeds_limit = |world: &mut World, namespace: &str| {
         let refusal = world.refused(Command::CreateToken(within(namespace)));
         assert_eq!(refusal.code, Code::RequestLimitExceeded);
     };
@@ -233,14 +236,14 @@ fn namespaces_leave_tokens_to_each_other_and_to_the_cluster() {
         for _ in 0..200 {
             world.token(within(top));
         }
-        is_too_much(&mut world, &format!("{top}/below"));
+        exceeds_limit(&mut world, &format!("{top}/below"));
     }
-    is_too_much(&mut world, "e");
+    exceeds_limit(&mut world, "e");
     world.token(create(Role::Agent, 1));
 }
 
 #[test]
-fn a_member_that_was_removed_gets_nothing_by_the_token_that_it_joined_by() {
+fn a_removed_member_cannot_reuse_its_join_token() {
     let mut world = World::new();
     let token = world.token(create(Role::Member, 3));
     let of = |name: &str| UseToken {
@@ -273,11 +276,11 @@ fn an_agent_that_has_joined_attaches_from_its_own_directory_only() {
             agent: Some(agent),
             token: directory.to_owned(),
             incarnation: 1,
-            description: machine(4, 1024),
+            description: node_description(4, 1024),
             cluster: String::new(),
         })
     };
-    let end = session_over(world.apply(attach("another")));
+    let end = session_end(world.apply(attach("another")));
     assert_eq!(end, SessionEnd::OtherDirectory);
     let reply = world.apply(attach("directory of one"));
     assert!(matches!(reply, Reply::Attached { agent: id, .. } if id == agent));

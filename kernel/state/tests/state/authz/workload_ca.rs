@@ -12,7 +12,7 @@ use kelson_state::command::{ChangeWorkloadCa, Command};
 use kelson_state::record::SealedCa;
 use serde_json::{Value, json};
 
-use crate::support::world::{World, install, keeper, service, service_in, through_snapshot};
+use crate::support::world::{World, install, service, service_in, through_snapshot, volume_agent};
 
 fn ca(name: &str) -> SealedCa {
     SealedCa {
@@ -33,7 +33,7 @@ fn world() -> (World, AgentId) {
     let (mut world, mut framework) = (World::new(), install("2"));
     framework.description.kinds[0].schema = json!({"$ref": "urn:kelson:template"});
     world.done(Command::InstallFramework(Box::new(framework)));
-    let mut node = keeper(8, 8192);
+    let mut node = volume_agent(8, 8192);
     node.attributes
         .extend(Capability::ALL.iter().map(Capability::advertised));
     let agent = world.attach(node);
@@ -122,7 +122,7 @@ fn only_the_agent_of_a_live_task_that_asks_for_a_certificate_gets_names() {
     assert_eq!(Vec::from_iter(names.hosts), [own]);
     assert_eq!(names_of(&world.state, Some(other), task), None);
     assert_eq!(names_of(&world.state, Some(agent), plain), None);
-    world.say(task, TaskState::Failed);
+    world.report_state(task, TaskState::Failed);
     assert_eq!(names_of(&world.state, Some(agent), task), None);
 }
 

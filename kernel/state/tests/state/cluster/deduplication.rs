@@ -1,4 +1,4 @@
-//! A request that is asked again is carried out once.
+//! A retried request is applied once.
 
 use kelson_model::code::Code;
 use kelson_model::principal::Principal;
@@ -27,12 +27,12 @@ fn scale(instances: u64) -> Command {
 }
 
 #[test]
-fn a_repeated_request_is_answered_alike_and_done_once() {
+fn a_repeated_request_gets_the_same_reply_and_is_applied_once() {
     let mut world = World::new();
     world.serve(&service("web"), spec("a", 1));
     let first = asked(&world, "c", 7, scale(2));
     let reply = world.apply_entry(&first);
-    world.set_by_hand(&service("web"), "/spec/instances", json!(9));
+    world.set_manually(&service("web"), "/spec/instances", json!(9));
     let before = world.state.clone();
     assert_eq!(world.apply_entry(&first), reply);
     assert!(is_unchanged(&before, &world.state));
@@ -50,7 +50,7 @@ fn a_refusal_is_repeated_too() {
 }
 
 #[test]
-fn requests_under_way_at_once_may_come_in_any_order_and_one_behind_the_window_is_refused() {
+fn concurrent_requests_may_arrive_in_any_order_and_one_behind_the_window_is_refused() {
     let mut world = World::new();
     world.serve(&service("web"), spec("a", 1));
     let earlier = asked(&world, "c", 1, scale(3));
@@ -70,7 +70,7 @@ fn requests_under_way_at_once_may_come_in_any_order_and_one_behind_the_window_is
 }
 
 #[test]
-fn a_client_that_was_forgotten_is_refused_and_a_new_one_is_not() {
+fn an_evicted_client_is_refused_and_a_new_one_is_not() {
     let mut world = World::new();
     world.serve(&service("web"), spec("a", 1));
     let asked_first = asked(&world, "first", 1, scale(2));
@@ -100,7 +100,7 @@ fn a_client_that_was_forgotten_is_refused_and_a_new_one_is_not() {
 }
 
 #[test]
-fn time_never_goes_back() {
+fn cluster_time_is_monotonic() {
     let mut world = World::new();
     world.wait(5000);
     let command = || {
@@ -117,7 +117,7 @@ fn time_never_goes_back() {
 }
 
 #[test]
-fn a_state_from_a_snapshot_answers_a_repeated_request_alike() {
+fn a_state_from_a_snapshot_gives_a_repeated_request_the_same_reply() {
     let mut world = World::new();
     world.serve(&service("web"), spec("a", 1));
     let first = asked(&world, "c", 7, scale(2));

@@ -1,4 +1,4 @@
-//! Events: what is told, and rows that name their events for as long as these are kept.
+//! Events, and the row keys that identify them while they are retained.
 
 use kelson_model::event::Event;
 use kelson_model::id::{Index, TaskId};
@@ -9,7 +9,7 @@ use kelson_state::{Records, Reply, RowKey, State};
 use crate::support::world::{World, desired, launch, service, spec, status};
 
 #[test]
-fn a_row_names_its_event_also_where_earlier_ones_of_its_entry_are_not_kept() {
+fn a_row_key_identifies_its_event_after_earlier_ones_of_its_entry_are_evicted() {
     let mut world = World::new();
     let before = world.state.index;
     let objects =
@@ -59,8 +59,8 @@ fn events_of_a_snapshot_that_does_not_number_them_are_numbered() {
     assert!(!read.retains_events_since(Index(0)));
 }
 
-/// What the newest entry has told, by reason.
-fn told(state: &State) -> Vec<(&str, &str)> {
+/// The events of the newest entry, by reason.
+fn newest_events(state: &State) -> Vec<(&str, &str)> {
     let events = state.events.iter();
     let newest = events.filter(|event| event.index == state.index);
     newest
@@ -69,7 +69,7 @@ fn told(state: &State) -> Vec<(&str, &str)> {
 }
 
 #[test]
-fn many_tasks_of_a_workload_that_start_at_once_are_one_event_and_a_few_are_told_one_by_one() {
+fn many_simultaneous_task_starts_are_one_event_and_a_few_are_one_each() {
     let mut world = World::new();
     let agents = [world.agent(8, 8192), world.agent(8, 8192)];
     let web = world.serve(&service("web"), spec("a", 12));
@@ -80,7 +80,7 @@ fn many_tasks_of_a_workload_that_start_at_once_are_one_event_and_a_few_are_told_
     assert!(refusals.is_empty(), "{refusals:?}");
     let launched = "12 tasks of generation 1, web.0 among them, are assigned to 2 agents";
     assert_eq!(
-        told(&world.state),
+        newest_events(&world.state),
         [
             ("TaskLaunched", launched),
             (
@@ -94,7 +94,7 @@ fn many_tasks_of_a_workload_that_start_at_once_are_one_event_and_a_few_are_told_
         ]
     );
 
-    // It is one event also where their agents say so, each for itself, at the same time.
+    // It is also one event if their agents report separately in one batch.
     let statuses = agents.map(|agent| {
         let tasks = (1..=12).map(TaskId);
         let own = tasks.filter(|task| world.seen(*task).agent() == agent);
@@ -110,5 +110,5 @@ fn many_tasks_of_a_workload_that_start_at_once_are_one_event_and_a_few_are_told_
     let reply = world.apply(Command::AgentBatch(AgentBatch { commands }));
     assert!(matches!(reply, Reply::Together(_)), "{reply:?}");
     let running = "12 tasks of generation 1, web.0 among them, run on 2 agents";
-    assert_eq!(told(&world.state), [("TaskRunning", running)]);
+    assert_eq!(newest_events(&world.state), [("TaskRunning", running)]);
 }

@@ -1,4 +1,4 @@
-//! AdmitMember, RecordMember, DismissMember.
+//! AdmitMember, RecordMember and RemoveMember.
 
 use kelson_model::access::Role;
 use kelson_model::code::Code;
@@ -26,7 +26,7 @@ fn describe(name: &str, port: u16) -> MemberDescription {
     }
 }
 
-/// A machine with this key joins by a token.
+/// A node with this key joins with a token.
 fn join(world: &mut World, key: &str, name: &str, port: u16) -> Reply {
     let token = by_token(world, Role::Member);
     world.apply(Command::UseToken(UseToken {
@@ -49,8 +49,8 @@ fn by_token(world: &mut World, role: Role) -> TokenId {
     world.token(create)
 }
 
-/// Somebody makes room for a member.
-fn make_room(world: &mut World, name: &str, port: u16) -> Reply {
+/// An administrator admits a member.
+fn admit_member(world: &mut World, name: &str, port: u16) -> Reply {
     let description = MemberDescription {
         version: String::new(),
         ..describe(name, port)
@@ -65,7 +65,7 @@ fn record(world: &mut World, id: u64, name: &str, port: u16) -> Reply {
     }))
 }
 
-fn dismiss(world: &mut World, id: u64) -> Reply {
+fn remove_member(world: &mut World, id: u64) -> Reply {
     let member = MemberId(id);
     world.apply(Command::RemoveMember(RemoveMember { member }))
 }
@@ -98,13 +98,13 @@ fn each_member_has_an_id_of_its_own_and_is_given_it_again_for_its_key() {
 }
 
 #[test]
-fn an_id_is_never_used_again_and_a_member_that_was_removed_is_told_so() {
+fn a_member_id_is_never_reused_and_a_removed_member_is_notified() {
     let mut world = World::new();
     record(&mut world, 1, "a", 1);
     join(&mut world, "x", "b", 2);
-    assert!(matches!(dismiss(&mut world, 2), Reply::Done { .. }));
+    assert!(matches!(remove_member(&mut world, 2), Reply::Done { .. }));
     assert!(
-        matches!(dismiss(&mut world, 2), Reply::Done { .. }),
+        matches!(remove_member(&mut world, 2), Reply::Done { .. }),
         "once more"
     );
     world.state = through_snapshot(&world.state);
@@ -117,21 +117,24 @@ fn an_id_is_never_used_again_and_a_member_that_was_removed_is_told_so() {
     );
     // Its name and address are free.
     assert_eq!(admitted(join(&mut world, "y", "b", 2)), 3);
-    assert_eq!(refused(dismiss(&mut world, 7)).code, Code::MemberRefused);
-    assert!(matches!(dismiss(&mut world, 3), Reply::Done { .. }));
+    assert_eq!(
+        refused(remove_member(&mut world, 7)).code,
+        Code::MemberRefused
+    );
+    assert!(matches!(remove_member(&mut world, 3), Reply::Done { .. }));
     assert!(
-        refused(dismiss(&mut world, 1))
+        refused(remove_member(&mut world, 1))
             .message
             .contains("only member")
     );
 }
 
 #[test]
-fn a_place_that_was_made_is_taken_by_whoever_comes_first_from_its_address() {
+fn an_admission_is_claimed_by_the_first_node_that_joins_from_its_address() {
     let mut world = World::new();
     record(&mut world, 1, "a", 1);
-    assert_eq!(admitted(make_room(&mut world, "b", 2)), 2);
-    assert_eq!(admitted(make_room(&mut world, "b", 2)), 2, "once more");
+    assert_eq!(admitted(admit_member(&mut world, "b", 2)), 2);
+    assert_eq!(admitted(admit_member(&mut world, "b", 2)), 2, "once more");
     assert_eq!(admitted(join(&mut world, "x", "b", 2)), 2);
     let refusal = refused(join(&mut world, "y", "b", 2));
     assert!(
@@ -141,11 +144,11 @@ fn a_place_that_was_made_is_taken_by_whoever_comes_first_from_its_address() {
 }
 
 #[test]
-fn a_member_whose_program_is_older_than_the_cluster_is_not_let_in_and_its_place_stays() {
+fn a_member_whose_binary_is_too_old_is_refused_and_its_admission_remains() {
     let mut world = World::new();
     record(&mut world, 1, "a", 1);
     world.raise(CLUSTER_VERSION + 1);
-    assert_eq!(admitted(make_room(&mut world, "b", 2)), 2);
+    assert_eq!(admitted(admit_member(&mut world, "b", 2)), 2);
     for reply in [join(&mut world, "x", "b", 2), record(&mut world, 1, "a", 1)] {
         assert_eq!(refused(reply).code, Code::BinaryTooOld);
     }
@@ -168,12 +171,12 @@ fn a_cluster_admits_nine_members_at_a_time() {
         refused(join(&mut world, "x", "x", 99)).code,
         Code::MemberRefused
     );
-    dismiss(&mut world, 5);
+    remove_member(&mut world, 5);
     assert_eq!(admitted(join(&mut world, "x", "x", 99)), 10);
 }
 
 #[test]
-fn nobody_is_given_the_id_of_a_member_that_runs_by_naming_its_address() {
+fn naming_the_address_of_a_running_member_does_not_yield_its_id() {
     let mut world = World::new();
     record(&mut world, 1, "a", 1);
     let refusal = refused(join(&mut world, "x", "b", 1));

@@ -1,4 +1,4 @@
-//! Upgrades of the cluster, with machines that do what a test says.
+//! Cluster upgrades, with nodes that the test controls.
 
 use kelson_model::agent::{AgentDescription, AgentState};
 use kelson_model::cluster::{
@@ -20,11 +20,13 @@ use kelson_state::report::object_status;
 use kelson_state::upgrade::plan_upgrade;
 use serde_json::{Value, json};
 
-use crate::support::world::{World, desired, machine, ns, service, spec, through_snapshot};
+use crate::support::world::{
+    World, desired, node_description, ns, service, spec, through_snapshot,
+};
 
 mod setbacks;
 
-/// Version 1.0.0 knows cluster version 2, and each after it one more, up to 8.0.0.
+/// Version 1.0.0 supports cluster version 2, and each later one another, up to 8.0.0.
 const OLD: u32 = 1;
 const NEW: u32 = 2;
 const HOUR: u64 = 3_600_000;
@@ -72,7 +74,7 @@ fn upload(number: u32, signed_at: WallTime) -> Command {
     change(ChangeUpgrade::Requested(ClusterChange::Upload(program)))
 }
 
-/// One of each command, for their forms.
+/// One of each command, for the codec's tests.
 pub(crate) fn commands() -> Vec<Command> {
     let (leader, present) = (MemberId(1), vec![MemberId(1), MemberId(3)]);
     vec![
@@ -81,20 +83,20 @@ pub(crate) fn commands() -> Vec<Command> {
     ]
 }
 
-/// Takes the one member of a world into its second upgrade, so that the row has something to say.
+/// Starts the second upgrade of a world's only member, so that the row has all its fields.
 pub(crate) fn put_row(world: World) -> World {
     let (leader, present) = (MemberId(1), vec![MemberId(1)]);
-    let sight = AdvanceUpgrade { leader, present };
-    let mut fleet = Fleet { world, sight };
+    let leader_view = AdvanceUpgrade { leader, present };
+    let mut fleet = Fleet { world, leader_view };
     // Release N supports cluster versions up to N + 1.
     let new = fleet.world.state.cluster_version;
     let old = new - 1;
     fleet.start(member(1), old);
     fleet.sign(old);
     fleet.sign(new);
-    let mut at_once = naming(old);
-    at_once["soak"] = json!("0s");
-    fleet.declare(at_once);
+    let mut immediate = naming(old);
+    immediate["soak"] = json!("0s");
+    fleet.declare(immediate);
     fleet.declare(naming(new));
     fleet.replace(member(1));
     fleet.look();
@@ -103,11 +105,11 @@ pub(crate) fn put_row(world: World) -> World {
 
 struct Fleet {
     world: World,
-    sight: AdvanceUpgrade,
+    leader_view: AdvanceUpgrade,
 }
 
 impl Fleet {
-    /// Members and agents that run the old program, which has soaked; the new one is uploaded.
+    /// Members and agents that run the old binary, which has soaked; the new one is uploaded.
     fn new(members: u64, agents: u64) -> Self {
         let mut fleet = Self::undeclared(members, agents);
         fleet.declare(naming(OLD));
@@ -116,13 +118,13 @@ impl Fleet {
         fleet
     }
 
-    /// The same before there has been a Cluster.
+    /// The same, without a Cluster object.
     fn undeclared(members: u64, agents: u64) -> Self {
         let present = (1..=members).map(MemberId).collect();
         let leader = MemberId(1);
         let mut fleet = Self {
             world: World::at(2),
-            sight: AdvanceUpgrade { leader, present },
+            leader_view: AdvanceUpgrade { leader, present },
         };
         for id in 1..=members {
             if id > 1 {
@@ -151,36 +153,36 @@ impl Fleet {
         self.look();
     }
 
-    /// What the leader does, until nothing more is due; each time out of a snapshot.
+    /// Runs the leader's steps until none is due, each on a state read from a snapshot.
     fn look(&mut self) {
         self.world.wait(1);
         for _ in 0..3 {
             self.world.state = through_snapshot(&self.world.state);
-            let outlook = plan_upgrade(&self.world.state, &self.sight, self.world.now);
+            let outlook = plan_upgrade(&self.world.state, &self.leader_view, self.world.now);
             if outlook.changes(&self.world.state) {
-                self.world.done(outlook.command(self.sight.clone()));
+                self.world.done(outlook.command(self.leader_view.clone()));
             } else if let Some(successor) = outlook.successors.first() {
-                self.sight.leader = *successor;
+                self.leader_view.leader = *successor;
             }
         }
-        let outlook = plan_upgrade(&self.world.state, &self.sight, self.world.now);
+        let outlook = plan_upgrade(&self.world.state, &self.leader_view, self.world.now);
         assert!(!outlook.changes(&self.world.state), "entries without end");
     }
 
-    /// Time passes; a member whose order is over installs its program, and says so.
+    /// Advances time. A member whose order has expired installs its binary and reports that.
     fn wait(&mut self, millis: u64) {
         self.world.wait(millis);
         self.look();
         for who in self.turns() {
-            let told = self.world.state.upgrade_order_for(who);
-            if let (Some(digest), None) = (told.runs, told.order) {
-                self.tell(who, ProgramNews::Runs(digest));
+            let assigned = self.world.state.upgrade_order_for(who);
+            if let (Some(digest), None) = (assigned.runs, assigned.order) {
+                self.report(who, ProgramNews::Runs(digest));
                 self.look();
             }
         }
     }
 
-    /// A machine starts with a program.
+    /// A node starts with a binary.
     fn start(&mut self, who: UpgradeNode, number: u32) {
         let ProgramName { version, digest } = name(number);
         match who {
@@ -191,7 +193,7 @@ impl Fleet {
                     description,
                 };
                 self.world.done(Command::RecordMember(record));
-                self.tell(who, ProgramNews::Runs(digest));
+                self.report(who, ProgramNews::Runs(digest));
             }
             UpgradeNode::Agent(id) => {
                 self.world.apply(Command::RegisterAgent(RegisterAgent {
@@ -202,7 +204,7 @@ impl Fleet {
                         attributes: [(BINARY_DIGEST_ATTRIBUTE.to_owned(), digest.to_string())]
                             .into(),
                         version,
-                        ..machine(4, 1024)
+                        ..node_description(4, 1024)
                     },
                     cluster: String::new(),
                 }));
@@ -210,36 +212,37 @@ impl Fleet {
         }
     }
 
-    fn tell(&mut self, who: UpgradeNode, news: ProgramNews) {
-        self.world.done(change(ChangeUpgrade::Reported(who, news)));
+    fn report(&mut self, who: UpgradeNode, progress: ProgramNews) {
+        self.world
+            .done(change(ChangeUpgrade::Reported(who, progress)));
     }
 
     fn prepare(&mut self, who: UpgradeNode) {
         let given = self.world.state.upgrade_order_for(who).order.unwrap().given;
-        self.tell(who, ProgramNews::Prepared(given));
+        self.report(who, ProgramNews::Prepared(given));
         self.look();
     }
 
     fn fail(&mut self, who: UpgradeNode, why: &str) {
         let given = self.world.state.upgrade_order_for(who).order.unwrap().given;
-        self.tell(who, ProgramNews::Failed(given, why.to_owned()));
+        self.report(who, ProgramNews::Failed(given, why.to_owned()));
         self.look();
     }
 
-    fn may_go(&self, who: UpgradeNode) -> bool {
+    fn may_restart(&self, who: UpgradeNode) -> bool {
         let order = self.world.state.upgrade_order_for(who).order;
         order.is_some_and(|order| order.may_go)
     }
 
-    /// A machine does as it is told, and is back.
+    /// A node follows its order and reconnects.
     fn replace(&mut self, who: UpgradeNode) {
         self.prepare(who);
-        assert!(self.may_go(who), "{who}: {}", self.message());
+        assert!(self.may_restart(who), "{who}: {}", self.message());
         let order = self.world.state.upgrade_order_for(who).order.unwrap();
         self.start(who, order.program.name.version[..1].parse().unwrap());
     }
 
-    /// All do as they are told; gives who went together, in their order.
+    /// All nodes follow their orders. Returns the batches that restarted, in order.
     fn play(&mut self) -> Vec<Vec<UpgradeNode>> {
         let mut order = Vec::new();
         while !self.turns().is_empty() {
@@ -268,9 +271,12 @@ impl Fleet {
     }
 
     #[track_caller]
-    fn assert_says(&self, reason: &str, words: &str) {
-        let said = format!("{}: {}", self.reason(), self.message());
-        assert!(self.reason() == reason && said.contains(words), "{said}");
+    fn assert_phase(&self, reason: &str, expected: &str) {
+        let actual = format!("{}: {}", self.reason(), self.message());
+        assert!(
+            self.reason() == reason && actual.contains(expected),
+            "{actual}"
+        );
     }
 
     fn degrade(&mut self, name: &str) {
@@ -303,20 +309,20 @@ fn raise(version: u32) -> Command {
 }
 
 #[test]
-fn members_go_one_by_one_the_leader_last_then_one_agent_alone_and_then_several() {
+fn members_upgrade_one_by_one_with_the_leader_last_then_one_agent_and_then_batches() {
     let mut fleet = Fleet::new(3, 6);
     fleet.declare(naming(NEW));
-    fleet.assert_says("Replacing", "3 members and 6 agents are left");
+    fleet.assert_phase("Replacing", "3 members and 6 agents are left");
     let members = [2, 3, 1].map(|id| vec![member(id)]);
     let agents = [&[1][..], &[2, 3, 4], &[5, 6]];
     let agents = agents.map(|ids| ids.iter().copied().map(agent).collect::<Vec<_>>());
     assert_eq!(fleet.play(), [members, agents].concat());
-    assert_ne!(fleet.sight.leader, MemberId(1), "it has handed over");
-    fleet.assert_says("Soaking", "members run 2.0.0");
+    assert_ne!(fleet.leader_view.leader, MemberId(1), "it has handed over");
+    fleet.assert_phase("Soaking", "members run 2.0.0");
 }
 
 #[test]
-fn the_version_rises_after_a_soak_in_which_no_member_has_started_again_also_of_one_alone() {
+fn the_version_rises_after_a_soak_without_restarts_also_with_a_single_member() {
     let mut fleet = Fleet::new(1, 0);
     fleet.declare(naming(NEW));
     assert_eq!(fleet.play(), [[member(1)]]);
@@ -332,24 +338,27 @@ fn the_version_rises_after_a_soak_in_which_no_member_has_started_again_also_of_o
 }
 
 #[test]
-fn without_a_soak_the_version_still_waits_until_the_last_member_has_installed_its_program() {
+fn without_a_soak_the_version_still_waits_until_the_last_member_has_installed_its_binary() {
     let mut fleet = Fleet::new(1, 0);
-    let mut at_once = naming(NEW);
-    at_once["soak"] = json!("0s");
-    fleet.declare(at_once);
+    let mut immediate = naming(NEW);
+    immediate["soak"] = json!("0s");
+    fleet.declare(immediate);
     fleet.replace(member(1));
     fleet.look();
     fleet.world.wait(STAY);
     fleet.look();
-    let told = fleet.world.state.upgrade_order_for(member(1));
-    assert_eq!((told.runs, told.order), (Some(name(NEW).digest), None));
+    let assigned = fleet.world.state.upgrade_order_for(member(1));
+    assert_eq!(
+        (assigned.runs, assigned.order),
+        (Some(name(NEW).digest), None)
+    );
     assert_eq!(fleet.world.state.cluster_version, 2);
 
-    // It is killed before it has heard that, and starts as the program before.
+    // It is killed before it receives that, and starts with the previous binary.
     fleet.start(member(1), OLD);
     fleet.look();
     fleet.fail(member(1), "its process has ended");
-    fleet.assert_says("Halted", "its process has ended");
+    fleet.assert_phase("Halted", "its process has ended");
     let retry = change(ChangeUpgrade::Requested(ClusterChange::Retry));
     fleet.world.done(retry);
     fleet.look();
@@ -358,15 +367,15 @@ fn without_a_soak_the_version_still_waits_until_the_last_member_has_installed_it
 }
 
 #[test]
-fn the_deadline_of_a_member_that_is_held_begins_again_when_it_may_go_or_is_away() {
+fn the_deadline_of_a_held_member_resets_when_it_may_restart_or_is_unreachable() {
     for present in [vec![1, 2, 3], vec![1, 3]] {
         let mut fleet = Fleet::new(3, 0);
         fleet.declare(naming(NEW));
         fleet.prepare(member(2));
-        fleet.sight.present.pop();
+        fleet.leader_view.present.pop();
         fleet.look();
         fleet.wait(HOUR);
-        fleet.assert_says("Waiting", "mbr_3 (m3) is unreachable");
+        fleet.assert_phase("Waiting", "mbr_3 (m3) is unreachable");
         let order = fleet
             .world
             .state
@@ -374,17 +383,17 @@ fn the_deadline_of_a_member_that_is_held_begins_again_when_it_may_go_or_is_away(
             .order
             .unwrap();
         assert_eq!(serde_json::from_value(json!(order)).ok(), Some(order));
-        fleet.sight.present = present.into_iter().map(MemberId).collect();
+        fleet.leader_view.present = present.into_iter().map(MemberId).collect();
         fleet.look();
         fleet.wait(DEADLINE);
-        assert!(fleet.may_go(member(2)), "{}", fleet.message());
+        assert!(fleet.may_restart(member(2)), "{}", fleet.message());
         fleet.wait(STAY);
-        fleet.assert_says("Halted", "mbr_2 (m2) has not restarted");
+        fleet.assert_phase("Halted", "mbr_2 (m2) has not restarted");
     }
 }
 
 #[test]
-fn an_agent_that_was_lost_before_an_upgrade_of_the_kernel_holds_nothing_up_and_a_later_one_does() {
+fn an_agent_lost_before_a_kernel_upgrade_blocks_nothing_and_one_lost_later_does() {
     let mut fleet = Fleet::new(1, 3);
     fleet.world.set_agent(AgentId(1), AgentState::Unreachable);
     fleet.wait(HOUR);
@@ -394,66 +403,66 @@ fn an_agent_that_was_lost_before_an_upgrade_of_the_kernel_holds_nothing_up_and_a
     assert_eq!(fleet.play(), [[member(1)]]);
     fleet.world.set_agent(AgentId(2), AgentState::Unreachable);
     fleet.wait(HOUR);
-    fleet.assert_says("Waiting", "the soak period cannot end: 1 agent with");
+    fleet.assert_phase("Waiting", "the soak period cannot end: 1 agent with");
     fleet.start(agent(2), OLD);
     fleet.look();
     assert_eq!(fleet.world.state.cluster_version, 3);
 }
 
 #[test]
-fn no_member_is_let_go_while_another_is_away_or_while_it_leads_whoever_that_is_by_then() {
+fn no_member_restarts_while_another_is_unreachable_or_while_it_is_the_leader() {
     let mut fleet = Fleet::new(3, 0);
     fleet.declare(naming(NEW));
-    let all = fleet.sight.present.clone();
-    fleet.sight.present = vec![MemberId(1), MemberId(2)];
+    let all = fleet.leader_view.present.clone();
+    fleet.leader_view.present = vec![MemberId(1), MemberId(2)];
     fleet.prepare(member(2));
     fleet.wait(HOUR);
-    assert!(!fleet.may_go(member(2)));
-    fleet.assert_says("Waiting", "mbr_3 (m3) is unreachable");
+    assert!(!fleet.may_restart(member(2)));
+    fleet.assert_phase("Waiting", "mbr_3 (m3) is unreachable");
 
     // The one that waits is elected.
-    (fleet.sight.leader, fleet.sight.present) = (MemberId(2), all.clone());
+    (fleet.leader_view.leader, fleet.leader_view.present) = (MemberId(2), all.clone());
     fleet.look();
     assert_eq!(fleet.turns(), [member(1)]);
     fleet.prepare(member(1));
-    assert!(fleet.may_go(member(1)));
+    assert!(fleet.may_restart(member(1)));
 
-    // Another one leads, and still reaches the one that is about to go; git goes back meanwhile.
-    fleet.sight.leader = MemberId(3);
+    // A new leader still reaches the member that is about to restart; git is reverted meanwhile.
+    fleet.leader_view.leader = MemberId(3);
     fleet.start(member(2), NEW);
     fleet.declare(naming(OLD));
     assert_eq!(fleet.turns(), [member(1)]);
 }
 
 #[test]
-fn a_machine_that_fails_or_stays_away_halts_all_until_a_person_says_so() {
+fn a_node_that_fails_or_stays_unreachable_halts_the_upgrade_until_a_user_retries() {
     let mut fleet = Fleet::new(3, 1);
     fleet.declare(naming(NEW));
     fleet.fail(member(2), "Exec format error");
     fleet.wait(HOUR);
-    fleet.assert_says("Halted", "mbr_2 (m2) cannot run 2.0.0");
-    fleet.assert_says("Halted", "Exec format error");
+    fleet.assert_phase("Halted", "mbr_2 (m2) cannot run 2.0.0");
+    fleet.assert_phase("Halted", "Exec format error");
     assert_eq!(fleet.turns(), []);
 
     let retry = change(ChangeUpgrade::Requested(ClusterChange::Retry));
     fleet.world.done(retry.clone());
     fleet.look();
     fleet.wait(DEADLINE);
-    fleet.assert_says("Halted", "has not downloaded");
+    fleet.assert_phase("Halted", "has not downloaded");
 
-    // It runs the program, and never catches up.
+    // It runs the binary, and never catches up.
     fleet.world.done(retry);
     fleet.look();
     fleet.replace(member(2));
-    fleet.sight.present.retain(|id| *id != MemberId(2));
+    fleet.leader_view.present.retain(|id| *id != MemberId(2));
     fleet.wait(DEADLINE + STAY);
-    fleet.assert_says("Halted", "mbr_2 (m2) has not restarted");
-    // Too late: it must not take the end of its turn for a success.
-    fleet.sight.present.push(MemberId(2));
+    fleet.assert_phase("Halted", "mbr_2 (m2) has not restarted");
+    // Too late: it must not mistake the end of its step for a success.
+    fleet.leader_view.present.push(MemberId(2));
     fleet.look();
     fleet.wait(HOUR);
     assert_eq!(
-        (fleet.turns(), fleet.may_go(member(2))),
+        (fleet.turns(), fleet.may_restart(member(2))),
         (vec![member(2)], false)
     );
     fleet.start(member(2), OLD);
@@ -462,7 +471,7 @@ fn a_machine_that_fails_or_stays_away_halts_all_until_a_person_says_so() {
 }
 
 #[test]
-fn before_the_soak_is_over_a_commit_takes_all_back_and_agents_first() {
+fn during_the_soak_a_commit_rolls_back_all_nodes_and_agents_first() {
     let mut fleet = Fleet::new(3, 1);
     fleet.declare(naming(NEW));
     fleet.play();
@@ -476,7 +485,7 @@ fn before_the_soak_is_over_a_commit_takes_all_back_and_agents_first() {
 }
 
 #[test]
-fn a_cluster_that_is_taken_out_of_git_in_its_soak_leaves_the_way_back_open() {
+fn removing_the_cluster_object_during_the_soak_still_allows_a_rollback() {
     let mut fleet = Fleet::new(1, 0);
     fleet.declare(naming(NEW));
     fleet.play();
@@ -491,7 +500,7 @@ fn a_cluster_that_is_taken_out_of_git_in_its_soak_leaves_the_way_back_open() {
 }
 
 #[test]
-fn after_the_soak_an_older_program_counts_only_with_a_newer_signature() {
+fn after_the_soak_an_older_binary_needs_a_newer_signature() {
     let mut fleet = Fleet::new(1, 1);
     fleet.declare(naming(NEW));
     fleet.play();
@@ -499,15 +508,15 @@ fn after_the_soak_an_older_program_counts_only_with_a_newer_signature() {
     fleet.world.commit(vec![], vec![key("main")]);
     fleet.look();
     fleet.declare(naming(OLD));
-    fleet.assert_says("Refused", "is older than 2.0.0");
+    fleet.assert_phase("Refused", "is older than 2.0.0");
     let mut of_agents = naming(NEW);
     of_agents["agents"] = json!(name(OLD));
     fleet.declare(of_agents.clone());
-    fleet.assert_says("Refused", "is older than 2.0.0");
-    let mut lying = naming(OLD);
-    lying["kernel"]["version"] = json!("3.0.0");
-    fleet.declare(lying);
-    fleet.assert_says("Refused", "is signed as version 1.0.0");
+    fleet.assert_phase("Refused", "is older than 2.0.0");
+    let mut mismatched = naming(OLD);
+    mismatched["kernel"]["version"] = json!("3.0.0");
+    fleet.declare(mismatched);
+    fleet.assert_phase("Refused", "is signed as version 1.0.0");
     assert_eq!(fleet.turns(), []);
     fleet.sign(OLD);
     fleet.declare(of_agents);
@@ -515,32 +524,32 @@ fn after_the_soak_an_older_program_counts_only_with_a_newer_signature() {
 }
 
 #[test]
-fn nothing_is_replaced_by_what_is_not_uploaded_nor_by_agents_ahead_nor_by_one_of_two_clusters() {
+fn no_upgrade_starts_with_a_missing_binary_agents_ahead_of_members_or_two_clusters() {
     let mut fleet = Fleet::new(1, 1);
     fleet.declare(naming(3));
-    fleet.assert_says("Waiting", "the members do not have 3.0.0");
+    fleet.assert_phase("Waiting", "the members do not have 3.0.0");
     let mut ahead = naming(OLD);
     ahead["agents"] = json!(name(NEW));
     fleet.declare(ahead);
-    fleet.assert_says("Refused", "newer than the kernel's");
+    fleet.assert_phase("Refused", "newer than the kernel's");
     let other = desired(&key("other"), naming(NEW));
     fleet.world.commit(vec![other], vec![]);
     fleet.declare(naming(NEW));
-    fleet.assert_says("Refused", "both set");
+    fleet.assert_phase("Refused", "both set");
     assert_eq!(fleet.turns(), []);
     let unstored = upload(3, WallTime(1));
     assert_eq!(fleet.world.refused(unstored).code, Code::UpgradeRefused);
 }
 
 #[test]
-fn workloads_that_degrade_hold_up_what_is_new_and_never_the_way_back() {
+fn degraded_workloads_block_an_upgrade_but_never_a_rollback() {
     let mut fleet = Fleet::new(3, 0);
     fleet.degrade("before");
     fleet.declare(naming(NEW));
     fleet.replace(member(2));
     fleet.degrade("web");
     fleet.wait(STAY);
-    fleet.assert_says("Waiting", "Service default/web");
+    fleet.assert_phase("Waiting", "Service default/web");
     assert_eq!(fleet.turns(), []);
     fleet.declare(naming(OLD));
     fleet.degrade("db");
@@ -548,14 +557,14 @@ fn workloads_that_degrade_hold_up_what_is_new_and_never_the_way_back() {
 }
 
 #[test]
-fn an_agent_that_is_away_holds_nobody_up_and_is_drift_that_is_put_right_when_it_is_back() {
+fn an_unreachable_agent_blocks_nothing_and_is_drift_that_is_corrected_on_its_return() {
     let mut fleet = Fleet::new(1, 2);
     fleet.world.set_agent(AgentId(1), AgentState::Unreachable);
-    fleet.world.attach(machine(1, 64));
+    fleet.world.attach(node_description(1, 64));
     fleet.declare(naming(NEW));
     assert_eq!(fleet.play().concat(), [member(1), agent(2)]);
     fleet.wait(HOUR);
-    fleet.assert_says(
+    fleet.assert_phase(
         "",
         "1 agent unreachable with another binary; 1 agent without a signer",
     );
@@ -565,7 +574,7 @@ fn an_agent_that_is_away_holds_nobody_up_and_is_drift_that_is_put_right_when_it_
     fleet.world.commit(vec![reporting], vec![]);
     fleet.start(agent(1), OLD);
     fleet.look();
-    fleet.assert_says("Drift", "agt_1 (machine) runs 1.0.0");
+    fleet.assert_phase("Drift", "agt_1 (machine) runs 1.0.0");
     assert_eq!(fleet.turns(), []);
     fleet.declare(naming(NEW));
     assert_eq!(fleet.play(), [[agent(1)]]);
@@ -573,18 +582,18 @@ fn an_agent_that_is_away_holds_nobody_up_and_is_drift_that_is_put_right_when_it_
 }
 
 #[test]
-fn where_no_member_has_a_signer_a_cluster_is_at_rest_and_holds_no_version() {
+fn without_a_signer_no_upgrade_runs_and_the_version_is_not_blocked() {
     let world = World::at(2);
     let (leader, present) = (MemberId(1), vec![MemberId(1)]);
-    let sight = AdvanceUpgrade { leader, present };
-    let mut fleet = Fleet { world, sight };
+    let leader_view = AdvanceUpgrade { leader, present };
+    let mut fleet = Fleet { world, leader_view };
     fleet.declare(naming(NEW));
-    fleet.assert_says("NoSigner", "kelson dev");
+    fleet.assert_phase("NoSigner", "kelson dev");
     fleet.world.done(raise(3));
 }
 
 #[test]
-fn few_programs_are_kept_with_their_blobs_and_the_one_that_runs_is_among_them() {
+fn few_binaries_are_retained_with_their_blobs_including_the_running_one() {
     let mut fleet = Fleet::new(1, 0);
     (3..10).for_each(|number| fleet.sign(number));
     fleet.wait(2 * HOUR);
@@ -597,7 +606,7 @@ fn few_programs_are_kept_with_their_blobs_and_the_one_that_runs_is_among_them() 
 }
 
 #[test]
-fn one_agent_that_is_ahead_sends_no_other_ahead_of_the_members() {
+fn one_newer_agent_does_not_upgrade_others_ahead_of_the_members() {
     let mut fleet = Fleet::new(1, 3);
     fleet.declare(naming(NEW));
     fleet.start(agent(3), 3);
@@ -610,11 +619,11 @@ fn one_agent_that_is_ahead_sends_no_other_ahead_of_the_members() {
 }
 
 #[test]
-fn an_agent_that_hangs_after_its_turn_holds_up_the_others() {
-    assert_a_hanging_agent_holds_up_the_others(Fleet::new(1, 4));
+fn an_agent_that_hangs_after_its_restart_blocks_the_others() {
+    assert_a_hanging_agent_blocks_the_others(Fleet::new(1, 4));
 }
 
-fn assert_a_hanging_agent_holds_up_the_others(mut fleet: Fleet) {
+fn assert_a_hanging_agent_blocks_the_others(mut fleet: Fleet) {
     fleet.declare(naming(NEW));
     for who in [member(1), agent(1)] {
         fleet.replace(who);
@@ -623,32 +632,32 @@ fn assert_a_hanging_agent_holds_up_the_others(mut fleet: Fleet) {
     }
     fleet.world.set_agent(AgentId(1), AgentState::Unreachable);
     fleet.prepare(agent(2));
-    assert!(!fleet.may_go(agent(2)));
-    fleet.assert_says("Waiting", "1 agent with the new binary cannot be reached");
+    assert!(!fleet.may_restart(agent(2)));
+    fleet.assert_phase("Waiting", "1 agent with the new binary cannot be reached");
     let mut slower = naming(NEW);
     slower["agentsAtOnce"] = json!(1);
     fleet.declare(slower);
-    assert!(!fleet.may_go(agent(2)), "a commit does not excuse it");
+    assert!(!fleet.may_restart(agent(2)), "a commit does not excuse it");
 }
 
 #[test]
-fn a_member_that_was_let_go_stays_once_another_has_gone_away() {
+fn a_member_cleared_to_restart_waits_once_another_is_unreachable() {
     let mut fleet = Fleet::new(3, 0);
     fleet.declare(naming(NEW));
     fleet.prepare(member(2));
-    assert!(fleet.may_go(member(2)));
-    fleet.sight.present.pop();
+    assert!(fleet.may_restart(member(2)));
+    fleet.leader_view.present.pop();
     fleet.look();
-    assert!(!fleet.may_go(member(2)));
+    assert!(!fleet.may_restart(member(2)));
 }
 
 #[test]
-fn a_machine_that_was_let_go_and_has_not_gone_stays_once_its_program_is_reverted() {
+fn a_node_cleared_to_restart_does_not_once_its_binary_is_reverted() {
     let mut fleet = Fleet::new(3, 0);
     fleet.declare(naming(NEW));
     fleet.prepare(member(2));
     fleet.degrade("web");
-    assert!(!fleet.may_go(member(2)));
+    assert!(!fleet.may_restart(member(2)));
     let order = |fleet: &Fleet| {
         fleet
             .world
@@ -659,15 +668,15 @@ fn a_machine_that_was_let_go_and_has_not_gone_stays_once_its_program_is_reverted
     };
     assert!(!order(&fleet).is_withdrawn);
     fleet.declare(naming(OLD));
-    assert!(!fleet.may_go(member(2)), "{}", fleet.message());
-    // It gives its turn back, which holds up nobody then.
+    assert!(!fleet.may_restart(member(2)), "{}", fleet.message());
+    // Its step is withdrawn, and then blocks no other node.
     assert!(order(&fleet).is_withdrawn);
     fleet.fail(member(2), "the order was withdrawn");
-    fleet.assert_says("Soaking", "members run 1.0.0");
+    fleet.assert_phase("Soaking", "members run 1.0.0");
 }
 
 #[test]
-fn a_leader_that_gives_up_handing_over_halts_the_upgrade_and_leaves_the_way_back_open() {
+fn a_failed_leadership_transfer_halts_the_upgrade_and_still_allows_a_rollback() {
     let mut fleet = Fleet::new(3, 0);
     fleet.declare(naming(NEW));
     fleet.replace(member(2));
@@ -678,14 +687,17 @@ fn a_leader_that_gives_up_handing_over_halts_the_upgrade_and_leaves_the_way_back
     let halt = ChangeUpgrade::Halt("it still leads".to_owned());
     fleet.world.done(change(halt));
     fleet.wait(STAY);
-    assert_eq!((fleet.turns(), fleet.sight.leader), (vec![], MemberId(1)));
-    fleet.assert_says("Halted", "it still leads");
+    assert_eq!(
+        (fleet.turns(), fleet.leader_view.leader),
+        (vec![], MemberId(1))
+    );
+    fleet.assert_phase("Halted", "it still leads");
     fleet.declare(naming(OLD));
     assert_eq!(fleet.play(), [[member(2)], [member(3)]]);
 }
 
 #[test]
-fn a_release_that_the_signer_has_taken_back_is_not_brought_back_by_a_commit() {
+fn a_commit_cannot_restore_a_release_that_the_signer_has_withdrawn() {
     let mut fleet = Fleet::new(1, 0);
     for number in [9, 8] {
         fleet.sign(number);
@@ -694,5 +706,5 @@ fn a_release_that_the_signer_has_taken_back_is_not_brought_back_by_a_commit() {
         fleet.wait(HOUR);
     }
     fleet.declare(naming(9));
-    fleet.assert_says("Refused", "was signed before 8.0.0");
+    fleet.assert_phase("Refused", "was signed before 8.0.0");
 }

@@ -1,5 +1,5 @@
-//! The bytes of each version of each form. A line of a golden file is a name, a version and bytes;
-//! a line that was released is never changed. The forms of the unreleased cluster version have
+//! The bytes of each version of each encoding. A golden line has a name, a version and bytes;
+//! a released line never changes. The encodings of the unreleased cluster version have
 //! files of their own, which `KELSON_BLESS=1` rewrites.
 
 use std::collections::BTreeMap;
@@ -15,7 +15,7 @@ use super::{replies, samples};
 /// The newest released cluster version.
 const RELEASED: u32 = 4;
 
-/// Compares the unreleased forms with their file.
+/// Compares the unreleased encodings with their file.
 fn assert_unreleased(name: &str, written: &str) {
     let folder = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/state/codec/golden");
     let file = format!("{folder}/unreleased-{name}.hex");
@@ -49,8 +49,8 @@ pub(crate) fn unhex(hex: &str) -> Vec<u8> {
     hex::decode(hex).unwrap()
 }
 
-/// Compares what is written now with the lines of a file, and says which lines are missing or
-/// would be others.
+/// Compares the current encodings with the lines of a file, and reports which are missing or
+/// different.
 fn assert_lines(written: &BTreeMap<(String, u32), String>, golden: &str) {
     let golden = lines(golden);
     let others: Vec<String> = written
@@ -58,11 +58,11 @@ fn assert_lines(written: &BTreeMap<(String, u32), String>, golden: &str) {
         .filter(|(key, bytes)| golden.get(*key) != Some(*bytes))
         .map(|((name, version), bytes)| format!("{name} {version} {bytes}\n"))
         .collect();
-    assert!(others.is_empty(), "no golden says:\n{}", others.concat());
+    assert!(others.is_empty(), "no golden matches:\n{}", others.concat());
 }
 
 #[test]
-fn each_command_has_the_bytes_of_its_golden_and_none_has_none() {
+fn each_command_has_a_golden_and_matches_its_bytes() {
     let golden = include_str!("golden/entries.hex");
     let mut written = BTreeMap::new();
     for command in samples::commands() {
@@ -123,7 +123,7 @@ fn golden_chunks(release: u32) -> Vec<Chunk> {
             since,
         } = table.form();
         let version = u32::try_from(since.iter().rposition(|it| *it <= release)? + 1).unwrap();
-        // The head holds the cluster version, so a release that keeps its form still needs a line.
+        // The head holds the cluster version, so each release needs a line for it.
         let name = name.replace(' ', "-");
         let own = golden.get(&(format!("{name}@{release}"), version));
         let line = own.unwrap_or_else(|| &golden[&(name, version)]);

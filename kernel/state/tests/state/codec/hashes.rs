@@ -1,4 +1,4 @@
-//! The hash of a state: equal where the states are, and a way to what differs where they are not.
+//! The state hash: equal for equal states, and able to locate the rows that differ.
 
 use std::sync::Arc;
 
@@ -26,7 +26,7 @@ fn rows(state: &State, table: Table) -> Vec<(String, StateHash)> {
     rows
 }
 
-/// Of two states, the tables and the names of rows that differ.
+/// The tables and names of the rows that differ between two states.
 fn differences(one: &State, other: &State) -> Vec<(Table, Vec<String>)> {
     let (these, those) = (one.hashed(), other.hashed());
     let tables = these.tables().zip(those.tables());
@@ -49,7 +49,7 @@ fn a_difference_is_narrowed_to_its_rows() {
     world.launch(&service("web"), 1, agent);
     let before = world.state.clone();
     assert_eq!(before.hash(), world.state.hash());
-    world.say(first, TaskState::Starting);
+    world.reword(first, TaskState::Starting);
     let after = &world.state;
     assert_ne!(before.hash(), after.hash());
     assert_eq!(
@@ -59,7 +59,7 @@ fn a_difference_is_narrowed_to_its_rows() {
 }
 
 #[test]
-fn what_only_counts_entries_is_not_in_it() {
+fn entry_counters_are_not_hashed() {
     let mut world = World::new();
     let hash = world.state.hash();
     let set = SetNamespace {
@@ -72,21 +72,21 @@ fn what_only_counts_entries_is_not_in_it() {
 }
 
 #[test]
-fn every_table_of_rows_is_in_it_and_a_state_from_a_snapshot_has_the_same() {
+fn every_table_is_hashed_and_a_state_from_a_snapshot_has_the_same_hash() {
     let state = samples::state();
     assert_eq!(
         crate::support::world::through_snapshot(&state).hash(),
         state.hash()
     );
     for (table, hash) in state.hashed().tables() {
-        // The journal is not in it.
+        // The journal is not hashed.
         let is_journal = matches!(table, Table::Tombstones | Table::SeatTombstones);
         assert_eq!(hash == Default::default(), is_journal, "{table:?}");
     }
 }
 
 #[test]
-fn a_cluster_version_that_brings_no_form_keeps_the_hashes_of_rows() {
+fn a_cluster_version_without_new_encodings_keeps_the_hashes_of_rows() {
     let mut world = World::new();
     let before = world.state.hashed();
     let version = world.state.cluster_version + 1;
@@ -128,56 +128,56 @@ fn a_state_has_the_same_hash_whatever_earlier_or_later_one_it_is_made_from() {
 }
 
 #[test]
-fn the_words_of_events_history_refusals_and_upgrades_are_not_in_it() {
+fn the_messages_of_events_history_refusals_and_upgrades_are_not_hashed() {
     let sample = samples::state();
-    let worded = |words: &str| {
+    let with_message = |wording: &str| {
         let mut records = Records::clone(&sample);
-        let say = |sentence: &mut String| words.clone_into(sentence);
+        let reword = |field: &mut String| wording.clone_into(field);
         for event in records.events.iter_mut() {
-            say(&mut Arc::make_mut(event).message);
+            reword(&mut Arc::make_mut(event).message);
         }
         for row in records.history.iter_mut() {
-            say(&mut Arc::make_mut(row).message);
+            reword(&mut Arc::make_mut(row).message);
         }
         for id in sample.seats.keys() {
             let seat = Arc::make_mut(records.seats.get_mut(id).unwrap());
             for row in Arc::make_mut(&mut seat.refusals).iter_mut() {
-                say(&mut row.reason);
+                reword(&mut row.reason);
             }
         }
         let name = sample.clients.keys().next().unwrap();
         let client = records.clients.get_mut(name).unwrap();
-        let reason = words.to_owned();
+        let reason = wording.to_owned();
         client.earlier.insert(0, Reply::Void { reason });
         client.reply = Reply::Refused(Refusal {
             code: Code::NoSuchTask.into(),
-            message: words.to_owned(),
-            hint: words.to_owned(),
+            message: wording.to_owned(),
+            hint: wording.to_owned(),
         });
         let upgrade = Arc::make_mut(records.upgrade.as_mut().unwrap());
-        upgrade.halt = Some(words.to_owned());
-        say(&mut upgrade.condition.message);
+        upgrade.halt = Some(wording.to_owned());
+        reword(&mut upgrade.condition.message);
         State::from(records)
     };
-    let differ = differences(&worded("so"), &worded("in other words"));
+    let differ = differences(&with_message("so"), &with_message("in other words"));
     assert!(differ.is_empty(), "{differ:?}");
 }
 
 #[test]
-fn the_words_for_the_end_of_a_task_and_the_fault_of_a_framework_change_nothing_that_is_in_it() {
-    let worded = |words: &str| {
+fn the_messages_of_a_task_exit_and_a_framework_failure_do_not_affect_the_hash() {
+    let with_message = |wording: &str| {
         let mut world = World::new();
         let agent = world.agent(4, 1024);
         world.serve(&service("web"), spec("a", 1));
         let task = world.launch(&service("web"), 0, agent);
         let mut ended = status(task, 1, TaskState::Failed);
         ended.exit = Some(Exit {
-            reason: words.to_owned(),
+            reason: wording.to_owned(),
             ..Exit::default()
         });
         world.report(ended);
-        // The second is news for no member, whatever words it has kept of the first.
-        for reason in [words, "so"] {
+        // No member treats the second as a change, whatever message it stored for the first.
+        for reason in [wording, "so"] {
             let cause = FrameworkFailureCause::BadComponent;
             world.done(Command::FailFramework(FailFramework {
                 is_built_in: true,
@@ -186,6 +186,6 @@ fn the_words_for_the_end_of_a_task_and_the_fault_of_a_framework_change_nothing_t
         }
         world.state
     };
-    let differ = differences(&worded("so"), &worded("in other words"));
+    let differ = differences(&with_message("so"), &with_message("in other words"));
     assert!(differ.is_empty(), "{differ:?}");
 }

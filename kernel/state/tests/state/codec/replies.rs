@@ -1,4 +1,4 @@
-//! Replies, with everything that they can say.
+//! Replies, with all their fields set.
 
 use kelson_model::code::Code;
 use kelson_model::id::{AgentId, Index, MemberId, TokenId};
@@ -36,7 +36,7 @@ pub(crate) fn all() -> Vec<(&'static str, Reply)> {
         }],
         has_changed: true,
     };
-    let void = Reply::Void {
+    let aborted = Reply::Void {
         reason: "the seat is gone".to_owned(),
     };
     let named = |reply: Reply| {
@@ -60,7 +60,7 @@ pub(crate) fn all() -> Vec<(&'static str, Reply)> {
         attached,
         over,
         counted,
-        void,
+        aborted,
         Reply::Refused(refusal()),
         Reply::Admitted {
             member: MemberId(3),

@@ -1,4 +1,4 @@
-//! One of each command, with everything that it can say, and a state with rows in every table.
+//! One of each command with all its fields set, and a state with rows in every table.
 
 use std::collections::BTreeMap;
 
@@ -42,11 +42,11 @@ use serde_json::json;
 use super::sources::{fault, held};
 use super::turn::{environment, turn};
 use crate::support::world::{
-    alone, counted, demand, framework, label, machine, ns, revision, seat, service, service_in,
-    spec, with_ports,
+    alone, counted, demand, framework, label, node_description, ns, revision, seat, service,
+    service_in, spec, with_ports,
 };
 
-/// An entry with everything that its head can say.
+/// An entry with all header fields set.
 pub(crate) fn entry(command: Command) -> Entry {
     Entry {
         principal: Principal::new("alice", "cli"),
@@ -221,7 +221,7 @@ fn gpus() -> Devices {
     Devices::from([("gpus".to_owned(), vec!["a".to_owned(), "b".to_owned()])])
 }
 
-/// One of each command, with all that it can say.
+/// One of each command, with all its fields set.
 pub(crate) fn commands() -> Vec<Command> {
     vec![
         Command::BootstrapCluster(BootstrapCluster {
@@ -543,7 +543,7 @@ pub(crate) fn state() -> State {
         }
     }
     world.done(raise(3));
-    let plain = machine(4, 1024);
+    let plain = node_description(4, 1024);
     let agent = world.attach(AgentDescription {
         resources: plain.resources.clone().with_devices(&gpus()),
         devices: gpus(),
@@ -569,7 +569,7 @@ pub(crate) fn state() -> State {
     for (status, task) in statuses().statuses.into_iter().zip([stopped, failed]) {
         world.report(TaskStatus { task, ..status });
     }
-    world.as_person("alice", Command::StopTask(StopTask { task: stopped }));
+    world.apply_as_user("alice", Command::StopTask(StopTask { task: stopped }));
     let lake = ObjectKey::new(NAMESPACE, ns("default"), "lake");
     let reserved = json!({"reservations": [{"name": "db", "resources": {"cpus": "2"}}]});
     world.commit(
@@ -619,7 +619,7 @@ pub(crate) fn state() -> State {
         items: vec![item(DriftState::Open), item(DriftState::Healed)],
         is_delta: false,
     }));
-    world.set_by_hand(&web, "/spec/instances", json!(5));
+    world.set_manually(&web, "/spec/instances", json!(5));
     let made = Entry {
         at: world.now,
         client: None,

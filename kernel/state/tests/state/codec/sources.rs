@@ -1,4 +1,4 @@
-//! What a source is told to be wrong and held, with everything that can be said of it.
+//! The errors and holds of a source, with all their fields set.
 
 use kelson_model::code::Code;
 use kelson_model::lifecycle::{Condition, Dependency, Hook, Ignored, Lifecycle};
@@ -77,7 +77,7 @@ pub(super) fn lifecycle() -> Lifecycle {
     }
 }
 
-/// The commands about declared sources, overrides and fates.
+/// The commands for declared sources, overrides and revision health.
 pub(super) fn commands() -> Vec<Command> {
     let (source, object) = ("dev".to_owned(), service("web"));
     vec![

@@ -13,7 +13,8 @@ use kelson_state::command::{Command, RegisterAgent};
 use serde_json::{Value, json};
 
 use crate::support::world::{
-    SOURCE, World, desired, install, kind, launch, machine, revision, service, through_snapshot,
+    SOURCE, World, desired, install, kind, launch, node_description, revision, service,
+    through_snapshot,
 };
 
 fn new_templates() -> [Value; 7] {
@@ -71,11 +72,14 @@ fn version_2_neither_accepts_nor_reads_them_even_in_a_list() {
 fn an_older_agent_never_receives_them_even_after_a_downgrade() {
     for template in new_templates() {
         let (mut world, web) = (World::new(), service("web"));
-        let mut current = machine(4, 1024);
+        let mut current = node_description(4, 1024);
         current
             .attributes
             .extend([Capability::TEMPLATE_V3.advertised()]);
-        let (new, old) = (world.attach(current), world.attach(machine(4, 1024)));
+        let (new, old) = (
+            world.attach(current),
+            world.attach(node_description(4, 1024)),
+        );
         let workload = world.serve(&web, template);
         assert_eq!(
             world
@@ -90,7 +94,7 @@ fn an_older_agent_never_receives_them_even_after_a_downgrade() {
             agent: Some(new),
             token: "token-1".to_owned(),
             incarnation: 2,
-            description: machine(4, 1024),
+            description: node_description(4, 1024),
             cluster: String::new(),
         }));
         assert!(matches!(order(&world), AssignedAction::Stop(_)));

@@ -1,4 +1,4 @@
-//! A turn that says everything that one can.
+//! A turn with all its fields set.
 
 use std::collections::BTreeMap;
 
@@ -12,7 +12,7 @@ use kelson_state::command::CommitTurn;
 use super::samples::digest;
 use crate::support::world::seat;
 
-/// What a launch gives to its task.
+/// The overrides of a launch.
 pub(super) fn environment() -> BTreeMap<String, String> {
     [("PEERS", "10.0.0.1:20001"), ("RANK", "3")]
         .map(|(name, value)| (name.to_owned(), value.to_owned()))

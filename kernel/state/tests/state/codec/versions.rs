@@ -20,7 +20,7 @@ fn raise(version: u32) -> Command {
 }
 
 #[test]
-fn a_clusters_version_only_goes_up() {
+fn the_cluster_version_only_increases() {
     let mut world = World::new();
     let before = world.state.cluster_version;
     world.done(raise(before + 1));
@@ -33,7 +33,7 @@ fn a_clusters_version_only_goes_up() {
 }
 
 #[test]
-fn what_a_clusters_version_does_not_know_is_refused_by_name_and_changes_nothing() {
+fn a_command_above_the_cluster_version_is_refused_by_name_and_changes_nothing() {
     let mut world = World::at(0);
     world.done(raise(3));
     let before = world.state.clone();
@@ -62,7 +62,7 @@ fn what_a_clusters_version_does_not_know_is_refused_by_name_and_changes_nothing(
 }
 
 #[test]
-fn what_a_turn_says_is_never_lost_where_not_every_member_knows_it() {
+fn a_turn_field_is_never_silently_dropped_at_an_older_cluster_version() {
     let mut commands = samples::commands().into_iter();
     let turn = commands.find(|command| matches!(command, Command::CommitTurn(_)));
     let error = encode_entry(&samples::entry(turn.unwrap()), 1).unwrap_err();
@@ -73,7 +73,7 @@ fn what_a_turn_says_is_never_lost_where_not_every_member_knows_it() {
 }
 
 #[test]
-fn fields_of_templates_that_not_every_member_knows_are_not_written_down() {
+fn template_fields_above_the_cluster_version_are_not_proposed() {
     let mut world = World::at(1);
     let stage = |spec: &Value| {
         Command::Stage(Stage {
@@ -100,8 +100,8 @@ fn fields_of_templates_that_not_every_member_knows_are_not_written_down() {
     for (field, spec) in all {
         let refusal = check_cluster_version(&stage(spec), &world.state).unwrap_err();
         assert!(refusal.code == Code::ClusterVersionTooLow);
-        let told = format!("'{field}' of Service");
-        assert!(refusal.message.starts_with(&told), "{refusal}");
+        let expected = format!("'{field}' of Service");
+        assert!(refusal.message.starts_with(&expected), "{refusal}");
     }
     world.serve(&service("web"), plain);
     let set = Command::SetField(SetField {
@@ -120,7 +120,7 @@ fn fields_of_templates_that_not_every_member_knows_are_not_written_down() {
 }
 
 #[test]
-fn an_unknown_form_command_or_version_is_an_error_that_names_it() {
+fn an_unknown_format_command_or_version_is_an_error_that_names_it() {
     let good = encode_entry(&samples::entry(raise(1)), 1).unwrap();
     let [.., command, version, body] = good[..] else {
         panic!("{good:?}");

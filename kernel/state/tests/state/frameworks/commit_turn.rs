@@ -34,7 +34,7 @@ fn commit(world: &mut World, turn: CommitTurn) -> Reply {
 }
 
 #[test]
-fn a_turn_of_another_number_component_or_an_older_term_is_void_and_changes_nothing() {
+fn a_turn_of_another_number_component_or_an_older_term_is_aborted_and_changes_nothing() {
     let mut world = World::new();
     let agent = world.agent(4, 1024);
     let workload = world.serve(&service("web"), spec("a", 1));
@@ -87,7 +87,7 @@ fn a_turn_of_another_number_component_or_an_older_term_is_void_and_changes_nothi
 }
 
 #[test]
-fn a_launch_takes_what_its_template_asks_for() {
+fn a_launch_allocates_the_resources_of_its_template() {
     let mut world = World::new();
     let agent = world.agent(4, 1024);
     let ports = json!([{"name": "http"}, {"name": "fixed", "port": 8080}]);
@@ -102,7 +102,7 @@ fn a_launch_takes_what_its_template_asks_for() {
 }
 
 #[test]
-fn a_port_that_was_given_back_is_not_given_again_at_once() {
+fn a_released_port_is_not_reused_immediately() {
     let mut world = World::new();
     let agent = world.agent(4, 1024);
     world.serve(
@@ -113,14 +113,14 @@ fn a_port_that_was_given_back_is_not_given_again_at_once() {
     for _ in 0..5 {
         let task = world.launch(&service("web"), 0, agent);
         given.push(world.task(task).ports["http"]);
-        world.say(task, TaskState::Finished);
+        world.set_status(task, TaskState::Finished);
     }
     // The last port serves role checks while others are free.
     assert_eq!(given, [20_000, 20_001, 20_002, 20_000, 20_001]);
 }
 
 #[test]
-fn what_may_not_be_launched_is_refused_with_the_reason() {
+fn an_invalid_launch_is_refused_with_the_reason() {
     let mut world = World::new();
     let agent = world.agent(2, 1024);
     let away = world.agent(2, 1024);
@@ -165,7 +165,7 @@ fn what_may_not_be_launched_is_refused_with_the_reason() {
 }
 
 #[test]
-fn the_template_of_a_launch_is_named_by_its_place() {
+fn a_launch_selects_its_template_by_index() {
     let mut world = World::new();
     let agent = world.agent(8, 1024);
     let key = ObjectKey::new("Duo", ns("default"), "pair");
@@ -188,7 +188,7 @@ fn the_template_of_a_launch_is_named_by_its_place() {
 }
 
 #[test]
-fn where_one_template_cannot_be_read_none_takes_its_place() {
+fn an_unreadable_template_does_not_shift_the_indexes_of_others() {
     let mut world = World::new();
     let agent = world.agent(8, 1024);
     let key = ObjectKey::new("Duo", ns("default"), "pair");
@@ -201,7 +201,7 @@ fn where_one_template_cannot_be_read_none_takes_its_place() {
 }
 
 #[test]
-fn a_group_across_agents_is_launched_whole_or_not_at_all() {
+fn a_group_across_agents_is_launched_atomically() {
     let mut world = World::new();
     let agents = [world.agent(1, 1024), world.agent(1, 1024)];
     let workload = world.serve(&service("web"), spec("a", 3));
@@ -221,7 +221,7 @@ fn a_group_across_agents_is_launched_whole_or_not_at_all() {
         ..world.turn(&seat("default"))
     };
     let refusals = counted(commit(&mut world, turn));
-    // Group 0 came first and took the room of one agent: neither gang has room for both.
+    // Group 0 came first and took the capacity of one agent: neither gang fits both tasks.
     assert!(
         refusals.iter().all(|refusal| refusal.group != 0),
         "{refusals:?}"
@@ -230,7 +230,7 @@ fn a_group_across_agents_is_launched_whole_or_not_at_all() {
     assert!(world.state.seats[&seat("default")].pairs.is_empty());
     let task = world.state.last_task;
     assert_eq!(task, TaskId(1), "what was refused has used up no id");
-    world.say(task, TaskState::Finished);
+    world.set_status(task, TaskState::Finished);
     let turn = CommitTurn {
         operations: gang(1, [0, 1]).chain(gang(2, [2, 3])).collect(),
         writes: vec![write(1, "one", Some(b"1")), write(2, "two", Some(b"2"))],
@@ -247,7 +247,7 @@ fn a_group_across_agents_is_launched_whole_or_not_at_all() {
 }
 
 #[test]
-fn a_write_that_is_refused_takes_its_group_along() {
+fn a_refused_write_fails_its_group() {
     let mut world = World::new();
     let agent = world.agent(4, 1024);
     let workload = world.serve(&service("web"), spec("a", 3));
@@ -269,7 +269,7 @@ fn a_write_that_is_refused_takes_its_group_along() {
 }
 
 #[test]
-fn a_launch_that_no_offer_covers_is_refused_by_its_slot_and_takes_its_group_along() {
+fn a_launch_without_an_offer_is_refused_by_its_slot_and_fails_its_group() {
     let mut world = World::new();
     let agent = world.agent(4, 1024);
     let workload = world.serve(&service("web"), spec("a", 3));
@@ -282,17 +282,17 @@ fn a_launch_that_no_offer_covers_is_refused_by_its_slot_and_takes_its_group_alon
         ..world.turn(&seat("default"))
     };
     let refusals = counted(commit(&mut world, turn));
-    let told: Vec<(u32, u64, &str)> = refusals
+    let reported: Vec<(u32, u64, &str)> = refusals
         .iter()
         .map(|refusal| (refusal.group, refusal.subject, refusal.reason.as_str()))
         .collect();
     let reason = "slot 2: its offer is for another generation or template, or for fewer tasks";
-    assert_eq!(told, [(5, workload.0, reason)]);
+    assert_eq!(reported, [(5, workload.0, reason)]);
     assert_eq!(world.live_in("default"), 1);
 }
 
 #[test]
-fn in_group_0_each_stands_alone() {
+fn operations_in_group_0_are_independent() {
     let mut world = World::new();
     let agent = world.agent(1, 1024);
     let workload = world.serve(&service("web"), spec("a", 3));
@@ -379,7 +379,7 @@ fn a_seat_kills_and_forgets_only_its_own() {
 }
 
 #[test]
-fn ten_forgotten_tasks_of_a_workload_are_kept_for_people() {
+fn ten_forgotten_tasks_of_a_workload_are_retained_for_users() {
     let mut world = World::new();
     let agent = world.agent(4, 1024);
     world.serve(&service("web"), spec("a", 1));
@@ -387,7 +387,7 @@ fn ten_forgotten_tasks_of_a_workload_are_kept_for_people() {
     for slot in 0..12 {
         let task = world.launch(&service("web"), slot, agent);
         world.kill(task, StopReason::ScaledDown);
-        world.say(task, TaskState::Killed);
+        world.set_status(task, TaskState::Killed);
         ended.push(task);
     }
     let ops = ended
@@ -400,16 +400,16 @@ fn ten_forgotten_tasks_of_a_workload_are_kept_for_people() {
 }
 
 #[test]
-fn a_slot_keeps_its_last_four_ended_tasks_though_nobody_forgets_any() {
+fn a_slot_retains_its_last_four_terminated_tasks_if_none_is_forgotten() {
     let mut world = World::new();
     let agent = world.agent(4, 1024);
     world.serve(&service("web"), spec("a", 2));
     let other = world.launch(&service("web"), 1, agent);
-    world.say(other, TaskState::Failed);
+    world.set_status(other, TaskState::Failed);
     let mut ended = Vec::new();
     for _ in 0..50 {
         let task = world.launch(&service("web"), 0, agent);
-        world.say(task, TaskState::Failed);
+        world.set_status(task, TaskState::Failed);
         ended.push(task);
     }
     let visible = world.state.tasks.iter().filter(|it| !it.is_forgotten());
@@ -423,11 +423,7 @@ fn a_slot_keeps_its_last_four_ended_tasks_though_nobody_forgets_any() {
         "attempts are counted on"
     );
     let dropped: Vec<_> = world.state.dropped_tasks_since(Index(0)).unwrap().collect();
-    assert_eq!(
-        dropped.len(),
-        30,
-        "the agent is told that it may forget them"
-    );
+    assert_eq!(dropped.len(), 30, "the agent may forget them");
 }
 
 #[test]
@@ -442,7 +438,7 @@ fn a_turn_may_have_as_many_groups_as_operations() {
         ..world.turn(&seat("default"))
     };
     let refusals = counted(commit(&mut world, turn));
-    assert_eq!(refusals.len(), 1001, "one has room, the first by group");
+    assert_eq!(refusals.len(), 1001, "one fits, the first by group");
     assert_eq!(refusals[1000].reason, "2999 more were refused");
     assert_eq!(world.task(world.state.last_task).slot, 3999);
     assert!(world.state.seats[&seat("default")].pairs.is_empty());
@@ -475,10 +471,10 @@ fn a_quarantined_generation_is_not_launched_and_the_good_one_is() {
 }
 
 #[test]
-fn what_a_scheduler_says_is_told_once() {
+fn a_scheduler_status_emits_one_event() {
     let mut world = World::new();
     let workload = world.serve(&service("web"), spec("a", 1));
-    let say = Op::SetStatus {
+    let set_status = Op::SetStatus {
         workload,
         generation: 1,
         health: Health::Healthy,
@@ -486,10 +482,14 @@ fn what_a_scheduler_says_is_told_once() {
         reason: String::new(),
         message: "all is well".to_owned(),
     };
-    assert!(world.operate("default", vec![say.clone()]).is_empty());
+    assert!(
+        world
+            .operate("default", vec![set_status.clone()])
+            .is_empty()
+    );
     assert_eq!(world.object(&service("web")).status.health, Health::Healthy);
     let index = world.state.index;
-    assert!(world.operate("default", vec![say]).is_empty());
+    assert!(world.operate("default", vec![set_status]).is_empty());
     assert!(world.state.changed_since(index).unwrap().is_empty());
     let unknown = Op::SetGoodGeneration {
         workload,
@@ -499,7 +499,7 @@ fn what_a_scheduler_says_is_told_once() {
 }
 
 #[test]
-fn demand_stays_until_it_is_replaced_and_a_wake_up_is_never_at_once() {
+fn demand_stays_until_it_is_replaced_and_a_wake_up_is_never_immediate() {
     let mut world = World::new();
     let workload = world.serve(&service("web"), spec("a", 1));
     let wanted = vec![demand(1, workload, 1, 3)];
@@ -526,7 +526,7 @@ fn demand_stays_until_it_is_replaced_and_a_wake_up_is_never_at_once() {
 }
 
 #[test]
-fn a_refusal_is_kept_with_what_it_is_about_in_numbers() {
+fn a_refusal_is_stored_with_its_numeric_details() {
     let mut world = World::new();
     let agent = world.agent(1, 1024);
     let workload = world.serve(&service("web"), spec("a", 3));
@@ -561,7 +561,7 @@ fn a_refusal_is_kept_with_what_it_is_about_in_numbers() {
 }
 
 #[test]
-fn refusals_are_kept_until_the_next_turn_that_counts() {
+fn refusals_are_retained_until_the_next_committed_turn() {
     let mut world = World::new();
     world.serve(&service("web"), spec("a", 1));
     let refusals = world.operate("default", vec![Op::Forget { task: TaskId(9) }]);

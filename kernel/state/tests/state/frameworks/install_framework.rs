@@ -14,12 +14,14 @@ use kelson_state::command::{
 use kelson_state::report::object_status;
 use serde_json::json;
 
-use crate::support::frameworks::{flock, from_git, launched, leaving, put_in_force, world_with};
+use crate::support::frameworks::{
+    activate_framework, flock, from_git, launched, leaving, world_with,
+};
 use crate::support::world::{
     World, alone, component, counted, desired, framework, install, is_unchanged, ns, service, spec,
 };
 
-/// What keeps a framework from being in force.
+/// Why a framework is not active.
 fn fault(world: &World, install: &InstallFramework) -> Option<(FrameworkFailureCause, String)> {
     let framework = &world.state.frameworks[&install.key];
     let (_, reason) = framework.fault.clone()?;
@@ -40,7 +42,7 @@ fn objects_that_came_before_their_framework_get_their_workloads() {
 }
 
 #[test]
-fn installing_what_is_in_force_changes_nothing() {
+fn installing_the_active_component_changes_nothing() {
     let mut world = World::new();
     world.serve(&service("web"), spec("a", 1));
     let before = world.state.clone();
@@ -53,7 +55,7 @@ fn installing_what_is_in_force_changes_nothing() {
 }
 
 #[test]
-fn a_component_that_cannot_be_used_leaves_the_one_before_in_force() {
+fn an_unusable_component_leaves_the_previous_one_active() {
     let mut world = World::new();
     world.done(Command::FailFramework(FailFramework {
         is_built_in: true,
@@ -73,25 +75,25 @@ fn a_component_that_cannot_be_used_leaves_the_one_before_in_force() {
 
 #[test]
 fn a_framework_from_git_cannot_take_a_kind_that_another_has() {
-    let thief = from_git("thief", "Service");
-    let mut world = world_with(&[&thief]);
+    let rival = from_git("thief", "Service");
+    let mut world = world_with(&[&rival]);
     let agent = world.agent(8, 1024);
     world.serve(&service("web"), spec("a", 1));
     let task = world.launch(&service("web"), 0, agent);
-    put_in_force(&mut world, &thief);
-    let (cause, reason) = fault(&world, &thief).unwrap();
+    activate_framework(&mut world, &rival);
+    let (cause, reason) = fault(&world, &rival).unwrap();
     assert_eq!(cause, FrameworkFailureCause::NotAllowed);
     assert_eq!(
         reason,
         "kind Service is already defined by framework default/service"
     );
-    assert_eq!(world.state.frameworks[&thief.key].component, None);
+    assert_eq!(world.state.frameworks[&rival.key].component, None);
     assert_eq!(world.task(task).seat.framework, framework());
-    // Nor do two from git share one, whoever comes second.
+    // Two frameworks from git cannot share one either, in any order.
     let (first, second) = (from_git("first", "Flock"), from_git("second", "Flock"));
     let mut world = world_with(&[&first, &second]);
-    put_in_force(&mut world, &first);
-    put_in_force(&mut world, &second);
+    activate_framework(&mut world, &first);
+    activate_framework(&mut world, &second);
     assert_eq!(fault(&world, &first), None);
     assert!(
         fault(&world, &second)
@@ -102,13 +104,13 @@ fn a_framework_from_git_cannot_take_a_kind_that_another_has() {
 }
 
 #[test]
-fn a_framework_has_a_name_that_no_other_in_force_has() {
+fn active_frameworks_have_unique_names() {
     let first = from_git("birds", "Flock");
     let mut second = from_git("birds", "Herd");
     second.key = ObjectKey::new("Framework", ns("data"), "birds");
     let mut world = world_with(&[&first, &second]);
-    put_in_force(&mut world, &first);
-    put_in_force(&mut world, &second);
+    activate_framework(&mut world, &first);
+    activate_framework(&mut world, &second);
     assert_eq!(fault(&world, &first), None);
     let (cause, reason) = fault(&world, &second).unwrap();
     assert_eq!(cause, FrameworkFailureCause::NotAllowed);
@@ -117,9 +119,9 @@ fn a_framework_has_a_name_that_no_other_in_force_has() {
         "its name conflicts with framework shop/birds; framework names are cluster-wide"
     );
     assert_eq!(world.state.frameworks[&second.key].component, None);
-    // The one that has the name goes, and the other one gets it.
+    // The framework with the name is removed, and the other one gets it.
     world.commit(Vec::new(), vec![first.key.clone()]);
-    put_in_force(&mut world, &second);
+    activate_framework(&mut world, &second);
     assert_eq!(fault(&world, &second), None);
 }
 
@@ -128,7 +130,7 @@ fn a_framework_from_git_serves_its_own_namespace_and_those_below() {
     let mut birds = from_git("birds", "Flock");
     birds.namespaces = vec![ns("shop/web"), ns("default")];
     let mut world = world_with(&[&birds]);
-    put_in_force(&mut world, &birds);
+    activate_framework(&mut world, &birds);
     let (cause, reason) = fault(&world, &birds).unwrap();
     assert_eq!(cause, FrameworkFailureCause::NotAllowed);
     assert!(
@@ -136,14 +138,14 @@ fn a_framework_from_git_serves_its_own_namespace_and_those_below() {
         "{reason}"
     );
     birds.namespaces = vec![ns("shop/web"), ns("shop")];
-    put_in_force(&mut world, &birds);
+    activate_framework(&mut world, &birds);
     assert_eq!(fault(&world, &birds), None);
     let key = ObjectKey::new("Flock", ns("default"), "sparrows");
     assert_eq!(world.state.seat_of(&key), None);
 }
 
 #[test]
-fn a_framework_from_git_stays_below_what_the_operator_allows() {
+fn a_framework_from_git_stays_within_the_operators_limits() {
     let mut birds = from_git("birds", "Flock");
     birds.limits = Limits::default();
     birds.ceiling = Some(Ceiling {
@@ -153,9 +155,9 @@ fn a_framework_from_git_stays_below_what_the_operator_allows() {
     let mut cats = from_git("cats", "Cat");
     (cats.limits, cats.ceiling) = (Limits::default(), birds.ceiling.clone());
     let mut world = world_with(&[&birds, &cats]);
-    put_in_force(&mut world, &birds);
+    activate_framework(&mut world, &birds);
     assert_eq!(fault(&world, &birds), None);
-    put_in_force(&mut world, &cats);
+    activate_framework(&mut world, &cats);
     let (cause, reason) = fault(&world, &cats).unwrap();
     assert_eq!(cause, FrameworkFailureCause::NotAllowed);
     assert_eq!(
@@ -164,24 +166,24 @@ fn a_framework_from_git_stays_below_what_the_operator_allows() {
     );
     // An upgrade is not counted twice.
     birds.component = component("birds 2");
-    put_in_force(&mut world, &birds);
+    activate_framework(&mut world, &birds);
     assert_eq!(fault(&world, &birds), None);
 }
 
 #[test]
-fn an_upgrade_that_drops_a_kind_with_living_tasks_is_held_until_they_have_ended() {
+fn an_upgrade_that_drops_a_kind_with_live_tasks_is_held_until_they_terminate() {
     let birds = from_git("birds", "Flock");
     let mut upgrade = from_git("birds", "Bird");
     upgrade.component = component("birds 2");
     let mut world = world_with(&[&birds]);
-    put_in_force(&mut world, &birds);
+    activate_framework(&mut world, &birds);
     let agent = world.agent(8, 1024);
     world.serve(&flock(), spec("a", 1));
     let workload = world.workload(&flock());
     let seat = world.state.seat_of(&flock()).unwrap();
     let task = launched(&mut world, &seat, workload, agent);
     let before = world.state.frameworks[&birds.key].component.clone();
-    put_in_force(&mut world, &upgrade);
+    activate_framework(&mut world, &upgrade);
     let (cause, reason) = fault(&world, &upgrade).unwrap();
     assert_eq!(cause, FrameworkFailureCause::Held);
     assert_eq!(
@@ -189,22 +191,22 @@ fn an_upgrade_that_drops_a_kind_with_living_tasks_is_held_until_they_have_ended(
         "it no longer handles kind Flock, which has 1 active tasks; remove those objects first"
     );
     assert_eq!(world.state.frameworks[&birds.key].component, before);
-    // The same again says nothing new.
+    // A repeat emits no event.
     let events = world.state.events.len();
-    put_in_force(&mut world, &upgrade);
+    activate_framework(&mut world, &upgrade);
     assert_eq!(world.state.events.len(), events);
-    world.say(task, TaskState::Finished);
+    world.report_state(task, TaskState::Finished);
     assert_eq!(activation_error(&world.state, &upgrade), None);
-    put_in_force(&mut world, &upgrade);
+    activate_framework(&mut world, &upgrade);
     assert_eq!(fault(&world, &upgrade), None);
 }
 
 #[test]
-fn when_a_framework_goes_its_workloads_fall_to_the_one_that_waits_for_the_kind() {
+fn the_workloads_of_a_deleted_framework_pass_to_one_that_waits_for_the_kind() {
     let (first, second) = (from_git("first", "Flock"), from_git("second", "Flock"));
     let mut world = world_with(&[&first, &second]);
-    put_in_force(&mut world, &first);
-    put_in_force(&mut world, &second);
+    activate_framework(&mut world, &first);
+    activate_framework(&mut world, &second);
     let agent = world.agent(8, 1024);
     world.serve(&flock(), spec("a", 1));
     let workload = world.workload(&flock());
@@ -224,9 +226,9 @@ fn when_a_framework_goes_its_workloads_fall_to_the_one_that_waits_for_the_kind()
     world.commit(Vec::new(), vec![first.key.clone()]);
     let blobs = vec![(second.component.clone(), 9)];
     world.done(Command::RecordBlobs(RecordBlobs { blobs }));
-    // Nobody is without a scheduler meanwhile.
+    // No workload lacks a scheduler meanwhile.
     assert_eq!(world.state.seat_of(&flock()).as_ref(), Some(&before));
-    put_in_force(&mut world, &second);
+    activate_framework(&mut world, &second);
     assert!(!world.state.frameworks.contains_key(&first.key));
     assert!(!world.state.objects.contains_key(&first.key));
     let after = world.state.seat_of(&flock()).unwrap();
@@ -234,12 +236,12 @@ fn when_a_framework_goes_its_workloads_fall_to_the_one_that_waits_for_the_kind()
     assert_eq!(world.task(task).seat, after);
     assert_eq!(world.state.seats[&after].used.cpus.0, 1000);
     assert_eq!(world.state.seats[&before].used.cpus.0, 0);
-    let heard_by = |seat: &SeatId| {
+    let delivered_to = |seat: &SeatId| {
         let seat = &world.state.seats[seat];
         (seat.has_undelivered(), seat.mailboxes.contains_key(&task))
     };
-    assert_eq!(heard_by(&after), (true, true));
-    assert_eq!(heard_by(&before), (false, false));
+    assert_eq!(delivered_to(&after), (true, true));
+    assert_eq!(delivered_to(&before), (false, false));
     let kill = Op::Kill {
         task,
         reason: StopReason::Replaced,
@@ -252,7 +254,7 @@ fn when_a_framework_goes_its_workloads_fall_to_the_one_that_waits_for_the_kind()
 }
 
 #[test]
-fn a_framework_that_git_has_removed_meanwhile_is_not_put_in_force() {
+fn a_framework_that_git_has_removed_meanwhile_is_not_activated() {
     let birds = from_git("birds", "Flock");
     let mut world = world_with(&[&birds]);
     world.commit(Vec::new(), vec![birds.key.clone()]);
@@ -273,7 +275,7 @@ fn a_framework_that_git_has_removed_meanwhile_is_not_put_in_force() {
 }
 
 #[test]
-fn a_reason_is_cut_to_what_is_kept() {
+fn a_long_failure_reason_is_truncated() {
     let birds = from_git("birds", "Flock");
     let mut world = world_with(&[&birds]);
     let reason = "x".repeat(200 << 10);
@@ -284,7 +286,7 @@ fn a_reason_is_cut_to_what_is_kept() {
         &reason,
     );
     assert_eq!(fail.reason.len(), MESSAGE_BYTES);
-    // Whoever proposes it otherwise.
+    // The same holds for any other proposal.
     fail.reason = reason;
     world.done(Command::FailFramework(fail));
     assert_eq!(fault(&world, &birds).unwrap().1.len(), MESSAGE_BYTES);
@@ -293,7 +295,7 @@ fn a_reason_is_cut_to_what_is_kept() {
 }
 
 #[test]
-fn a_fault_is_one_of_the_generation_that_has_it() {
+fn a_failure_belongs_to_the_generation_that_caused_it() {
     let birds = from_git("birds", "Flock");
     let mut world = world_with(&[&birds]);
     world.upload(&birds.component);
@@ -315,19 +317,23 @@ fn a_fault_is_one_of_the_generation_that_has_it() {
     world.done(fail(1));
     assert_eq!(stands(&world), (Health::Degraded, Some(Standing::Refused)));
     let events = world.state.events.len();
-    let mended = json!({"digest": birds.component.to_string()});
-    world.commit(vec![desired(&birds.key, mended)], Vec::new());
+    let corrected = json!({"digest": birds.component.to_string()});
+    world.commit(vec![desired(&birds.key, corrected)], Vec::new());
     assert_eq!(stands(&world), (Health::Progressing, None));
-    // What is wrong still is said of the new one.
-    let said = world.state.events.len();
-    assert!(said > events);
+    // A failure that persists is reported for the new generation.
+    let emitted = world.state.events.len();
+    assert!(emitted > events);
     world.done(fail(2));
     assert_eq!(stands(&world).0, Health::Degraded);
-    assert_eq!(world.state.events.len(), said, "it is no news for people");
+    assert_eq!(
+        world.state.events.len(),
+        emitted,
+        "it emits no further event"
+    );
 }
 
 #[test]
-fn a_framework_that_names_no_component_is_at_fault_and_never_healthy() {
+fn a_framework_without_a_component_has_failed_and_is_never_healthy() {
     let birds = from_git("birds", "Flock");
     let mut world = world_with(&[&birds]);
     let health = |world: &World| object_status(&world.state, &world.object(&birds.key)).health;
@@ -342,10 +348,10 @@ fn a_framework_that_names_no_component_is_at_fault_and_never_healthy() {
 }
 
 #[test]
-fn a_framework_that_goes_with_its_objects_goes_after_their_tasks() {
+fn a_framework_removed_with_its_objects_is_deleted_after_their_tasks() {
     let birds = from_git("birds", "Flock");
     let mut world = world_with(&[&birds]);
-    put_in_force(&mut world, &birds);
+    activate_framework(&mut world, &birds);
     world.serve(&flock(), spec("a", 1));
     world.commit(Vec::new(), vec![birds.key.clone(), flock()]);
     assert!(!world.state.frameworks.contains_key(&birds.key));
@@ -353,20 +359,20 @@ fn a_framework_that_goes_with_its_objects_goes_after_their_tasks() {
 }
 
 #[test]
-fn a_framework_that_comes_back_before_it_has_gone_stays() {
+fn a_terminating_framework_that_is_declared_again_stays() {
     let (mut world, birds, _) = leaving();
     world.commit(vec![desired(&birds.key, json!({}))], Vec::new());
     let object = world.object(&birds.key);
-    // Its component is looked at again.
+    // Its component is checked again.
     assert_eq!((object.is_removed, object.generation), (false, 2));
-    put_in_force(&mut world, &birds);
+    activate_framework(&mut world, &birds);
     assert_eq!(fault(&world, &birds), None);
     world.commit(Vec::new(), vec![flock()]);
     assert!(world.state.frameworks.contains_key(&birds.key));
 }
 
 #[test]
-fn a_framework_that_leaves_gives_up_no_kind_to_one_that_serves_less() {
+fn a_terminating_framework_yields_no_kind_to_one_that_serves_fewer_namespaces() {
     let (mut world, birds, _) = leaving();
     let mut narrow = from_git("narrow", "Flock");
     narrow.namespaces = vec![ns("shop/till")];
@@ -375,7 +381,7 @@ fn a_framework_that_leaves_gives_up_no_kind_to_one_that_serves_less() {
     let objects = [&narrow, &again].map(|it| desired(&it.key, json!({})));
     world.commit(objects.to_vec(), Vec::new());
     for one in [&narrow, &again] {
-        put_in_force(&mut world, one);
+        activate_framework(&mut world, one);
         assert_eq!(
             fault(&world, one).unwrap().0,
             FrameworkFailureCause::NotAllowed
@@ -386,7 +392,7 @@ fn a_framework_that_leaves_gives_up_no_kind_to_one_that_serves_less() {
 }
 
 #[test]
-fn an_object_whose_framework_is_not_there_says_so_whatever_it_said_before() {
+fn an_object_without_a_framework_reports_that_whatever_its_previous_status() {
     let (world, birds, _) = leaving();
     let object = world.object(&flock());
     // As an earlier version left it.
@@ -405,7 +411,7 @@ fn a_framework_that_leaves_git_keeps_no_task_of_a_removed_object_running() {
     let mut birds = from_git("birds", "Flock");
     birds.description.kinds[0].schema = json!({"x-kelson-ordered-removal": true});
     let mut world = world_with(&[&birds]);
-    put_in_force(&mut world, &birds);
+    activate_framework(&mut world, &birds);
     let agent = world.agent(8, 1024);
     let workload = world.serve(&flock(), spec("a", 1));
     let seat = world.state.seat_of(&flock()).unwrap();

@@ -25,7 +25,7 @@ fn kills(tasks: &[TaskId]) -> Vec<Op> {
 }
 
 #[test]
-fn the_component_before_comes_back_with_its_pairs_and_the_tasks_run_on() {
+fn a_rollback_restores_the_previous_component_and_its_state_and_tasks_keep_running() {
     let (mut world, tasks) = on_probation(0);
     let before = world.state.seats[&seat()].clone();
     counted(turn(
@@ -54,7 +54,7 @@ fn the_component_before_comes_back_with_its_pairs_and_the_tasks_run_on() {
         (Health::Degraded, Some("WentBack"))
     );
     world.refused(again);
-    // No leader tries it again, until git says something else.
+    // No leader retries it until the manifest changes.
     let same = commit(&mut world, "2");
     world.refused(upgrade(&world, same.clone(), 0));
     world.refused(Command::InstallFramework(Box::new(same)));
@@ -64,7 +64,7 @@ fn the_component_before_comes_back_with_its_pairs_and_the_tasks_run_on() {
 }
 
 #[test]
-fn a_new_component_is_not_healthy_before_a_turn_of_it_has_counted() {
+fn a_new_component_is_not_healthy_before_its_first_committed_turn() {
     let (mut world, tasks) = on_probation(0);
     let health = |world: &World| object_status(&world.state, &world.object(&birds())).health;
     assert_eq!(health(&world), Health::Progressing);
@@ -103,7 +103,7 @@ fn a_failure_is_recorded_after_the_verification_period_from_version_3() {
 }
 
 #[test]
-fn a_first_turn_that_ends_more_than_the_dry_run_is_void_unless_something_has_happened() {
+fn a_first_turn_that_stops_more_than_the_dry_run_is_aborted_unless_the_state_changed() {
     let (mut world, tasks) = on_probation(1);
     let reply = turn(&mut world, kills(&tasks), &[]);
     assert!(matches!(reply, Reply::Void { .. }), "{reply:?}");
@@ -114,12 +114,12 @@ fn a_first_turn_that_ends_more_than_the_dry_run_is_void_unless_something_has_hap
     world.serve(&flock("tits"), spec("a", 0));
     counted(turn(&mut world, kills(&tasks), &[]));
     let (mut world, tasks) = on_probation(0);
-    world.say(tasks[0], TaskState::Failed);
+    world.report_state(tasks[0], TaskState::Failed);
     counted(turn(&mut world, kills(&tasks), &[]));
 }
 
 #[test]
-fn a_component_does_not_go_back_where_tasks_would_lose_their_scheduler() {
+fn a_component_is_not_rolled_back_if_tasks_would_lose_their_scheduler() {
     let (mut world, _) = on_probation(0);
     let mut third = commit(&mut world, "3");
     third.description.kinds.push(kind("Herd", &[""]));
@@ -131,11 +131,11 @@ fn a_component_does_not_go_back_where_tasks_would_lose_their_scheduler() {
     let framework = &world.state.frameworks[&birds()];
     assert_eq!(framework.component, Some(component("3")));
     assert_eq!(framework.cause, FrameworkFailureCause::Held);
-    let said = object_status(&world.state, &world.object(&birds()))
+    let message = object_status(&world.state, &world.object(&birds()))
         .message
         .unwrap();
-    assert!(said.contains("cannot be restored"), "{said}");
-    world.say(world.state.last_task, TaskState::Failed);
+    assert!(message.contains("cannot be restored"), "{message}");
+    world.report_state(world.state.last_task, TaskState::Failed);
     world.done(end(&world, Some("it traps")));
     assert_eq!(
         world.state.frameworks[&birds()].cause,
@@ -144,7 +144,7 @@ fn a_component_does_not_go_back_where_tasks_would_lose_their_scheduler() {
 }
 
 #[test]
-fn the_way_back_outlasts_further_commits_and_is_taken_by_a_revert_and_by_one_that_leaves() {
+fn the_rollback_target_survives_further_commits_and_is_used_by_a_revert_and_a_removal() {
     for is_reverted in [true, false] {
         let (mut world, _) = on_probation(0);
         let before = world.state.seats[&seat()].pairs.clone();
@@ -168,7 +168,7 @@ fn the_way_back_outlasts_further_commits_and_is_taken_by_a_revert_and_by_one_tha
 }
 
 #[test]
-fn a_component_is_said_to_work_again_though_its_framework_has_left_git() {
+fn a_component_can_recover_after_its_framework_was_removed_from_git() {
     let (mut world, _) = on_probation(0);
     let says = |reason: &str| {
         let fault = FailFramework::new(

@@ -62,16 +62,16 @@ fn a_plan_made_against_another_revision_is_refused() {
 }
 
 #[test]
-fn what_was_changed_by_hand_since_the_plan_was_made_is_not_overwritten() {
+fn a_manual_change_since_the_plan_is_not_overwritten() {
     let mut world = World::new();
     let (web, api) = (service("web"), service("api"));
     world.serve(&web, spec("a", 1));
     world.serve(&api, spec("a", 1));
-    world.set_by_hand(&web, "/spec/instances", json!(5));
+    world.set_manually(&web, "/spec/instances", json!(5));
     let seen = manual_changes_digest([(&web, world.object(&web).generation)]);
-    // What is not set by the flip may be changed as anybody likes.
-    world.set_by_hand(&api, "/spec/instances", json!(5));
-    world.set_by_hand(&web, "/spec/run/command", json!("b"));
+    // An object that the switch does not set may be changed freely.
+    world.set_manually(&api, "/spec/instances", json!(5));
+    world.set_manually(&web, "/spec/run/command", json!("b"));
     let back = world.stage(SOURCE, vec![desired(&web, spec("a", 1))], vec![]);
     let Command::Accept(back) = back else {
         unreachable!()
@@ -111,7 +111,7 @@ fn a_lost_part_is_detected() {
 }
 
 #[test]
-fn a_revision_without_parts_needs_no_stage_and_drops_what_lies_there() {
+fn a_revision_without_parts_needs_no_stage_and_drops_what_was_staged() {
     let mut world = World::new();
     world.done(Command::Accept(accept(&world, 1, 0, 0)));
     world.done(Command::Stage(Stage {
@@ -127,7 +127,7 @@ fn a_revision_without_parts_needs_no_stage_and_drops_what_lies_there() {
 }
 
 #[test]
-fn only_its_own_source_prunes_an_object_and_a_refused_flip_sets_nothing() {
+fn only_its_own_source_prunes_an_object_and_a_refused_switch_sets_nothing() {
     let mut world = World::new();
     world.serve(&service("web"), spec("a", 1));
     let objects = vec![desired(&service("api"), spec("a", 1))];
@@ -138,7 +138,7 @@ fn only_its_own_source_prunes_an_object_and_a_refused_flip_sets_nothing() {
 }
 
 #[test]
-fn a_removed_workload_without_tasks_is_gone_at_once() {
+fn a_removed_workload_without_tasks_is_deleted_immediately() {
     let mut world = World::new();
     let workload = world.serve(&service("web"), spec("a", 1));
     world.commit(Vec::new(), vec![service("web"), service("never-there")]);
@@ -147,12 +147,12 @@ fn a_removed_workload_without_tasks_is_gone_at_once() {
 }
 
 #[test]
-fn a_removed_workload_stays_until_its_last_task_has_ended() {
+fn a_removed_workload_stays_until_its_last_task_has_terminated() {
     let mut world = World::new();
     let agent = world.agent(4, 1024);
     let workload = world.serve(&service("web"), spec("a", 2));
     let tasks = [0, 1].map(|slot| world.launch(&service("web"), slot, agent));
-    world.say(tasks[0], TaskState::Running);
+    world.report_state(tasks[0], TaskState::Running);
     world.commit(Vec::new(), vec![service("web")]);
     let object = world.object(&service("web"));
     assert!(object.is_removed);
@@ -161,14 +161,14 @@ fn a_removed_workload_stays_until_its_last_task_has_ended() {
         let order = assignment(&world.state, world.seen(task)).order;
         assert_eq!(order, AssignedAction::Stop(StopReason::Removed));
     }
-    // Pruned once more, it is asked for nothing more.
+    // Pruning it again sends no further stop order.
     let before = world.task(tasks[0]);
     world.commit(Vec::new(), vec![service("web")]);
     assert_eq!(world.task(tasks[0]), before);
-    world.say(tasks[0], TaskState::Killed);
+    world.report_state(tasks[0], TaskState::Killed);
     assert!(world.state.objects.contains_key(&service("web")));
     let index = world.state.index;
-    world.say(tasks[1], TaskState::Killed);
+    world.report_state(tasks[1], TaskState::Killed);
     assert!(world.state.objects.is_empty() && world.state.tasks.is_empty());
     assert!(world.state.object_of(workload).is_none());
     let mut dropped: Vec<_> = world.state.dropped_tasks_since(index).unwrap().collect();
@@ -189,7 +189,7 @@ fn a_removed_workload_launches_nothing() {
 }
 
 #[test]
-fn a_workload_made_again_while_the_old_one_ends_adopts_nothing() {
+fn a_workload_recreated_while_the_old_one_terminates_adopts_nothing() {
     let mut world = World::new();
     let agent = world.agent(4, 1024);
     let web = service("web");
@@ -207,13 +207,13 @@ fn a_workload_made_again_while_the_old_one_ends_adopts_nothing() {
     }
     let fresh = world.launch(&web, 0, agent);
     assert_eq!(world.task(fresh).attempts, 1);
-    world.say(tasks[0], TaskState::Killed);
+    world.report_state(tasks[0], TaskState::Killed);
     assert_eq!(
         world.state.tasks_of(old).count(),
         2,
         "kept until the last one has ended"
     );
-    world.say(tasks[1], TaskState::Killed);
+    world.report_state(tasks[1], TaskState::Killed);
     assert_eq!(world.state.tasks_of(old).count(), 0);
     assert_eq!(world.state.tasks.ids().collect::<Vec<_>>(), [fresh]);
     assert!(world.state.objects.contains_key(&web));
@@ -251,12 +251,12 @@ fn a_quarantine_outlives_the_same_specification_and_ends_with_a_new_one() {
 }
 
 #[test]
-fn a_quarantine_outlives_a_change_by_hand_and_back() {
+fn a_quarantine_outlives_a_manual_change_and_its_revert() {
     let mut world = World::new();
     let web = service("web");
     world.serve(&web, spec("bad", 1));
     quarantine(&mut world, &web);
-    world.set_by_hand(&web, "/spec/instances", json!(2));
+    world.set_manually(&web, "/spec/instances", json!(2));
     let by_hand = world.object(&web);
     assert_eq!(by_hand.generation, 2);
     assert_ne!(
@@ -271,12 +271,12 @@ fn a_quarantine_outlives_a_change_by_hand_and_back() {
 }
 
 #[test]
-fn what_git_takes_over_from_a_hand_ends_the_quarantine() {
+fn a_commit_that_adopts_a_manual_change_ends_the_quarantine() {
     let mut world = World::new();
     let web = service("web");
     world.serve(&web, spec("bad", 1));
     quarantine(&mut world, &web);
-    world.set_by_hand(&web, "/spec/instances", json!(2));
+    world.set_manually(&web, "/spec/instances", json!(2));
     world.serve(&web, spec("bad", 2));
     assert_eq!(world.object(&web).quarantine, None);
     assert_eq!(world.object(&web).sync(), Sync::Synced);
@@ -311,7 +311,7 @@ fn ten_generations_are_kept_beside_the_good_one_and_the_start_of_their_release()
 }
 
 #[test]
-fn objects_of_a_kind_that_nobody_handles_have_no_workload() {
+fn objects_of_an_unhandled_kind_have_no_workload() {
     let mut world = World::new();
     let key = ObjectKey::new("Bird", crate::support::world::ns("default"), "crow");
     world.commit(vec![desired(&key, json!({"colour": "black"}))], Vec::new());
@@ -321,7 +321,7 @@ fn objects_of_a_kind_that_nobody_handles_have_no_workload() {
 }
 
 #[test]
-fn what_is_to_go_comes_in_parts_and_a_lost_part_of_it_is_detected() {
+fn prunes_are_staged_in_parts_and_a_lost_part_is_detected() {
     let mut world = World::new();
     let names: Vec<ObjectKey> = (0..8_000).map(|n| service(&format!("s{n}"))).collect();
     let objects = names.iter().map(|key| desired(key, spec("a", 1)));
@@ -371,7 +371,7 @@ fn a_quarantine_is_for_what_was_written_and_outlives_another_default() {
 }
 
 #[test]
-fn a_specification_is_held_once_also_after_a_snapshot() {
+fn a_specification_is_stored_once_also_after_a_snapshot() {
     let mut world = World::new();
     world.serve(&service("web"), spec("a", 1));
     for state in [

@@ -152,7 +152,7 @@ fn a_confirmation_expires_when_its_hold_is_about_something_else() {
 }
 
 #[test]
-fn a_hold_that_no_word_ends_is_not_released() {
+fn a_hold_that_cannot_be_confirmed_is_not_released() {
     let mut world = World::new();
     let branch = Held {
         reason: HoldReason::BranchMissing,
@@ -168,7 +168,7 @@ fn a_hold_that_no_word_ends_is_not_released() {
 }
 
 #[test]
-fn what_goes_without_a_word_is_counted_until_a_person_has_seen_it() {
+fn automatic_prunes_are_counted_until_a_user_confirms_them() {
     let mut world = World::new();
     for name in ["a", "b", "c"] {
         world.serve(&service(name), spec("x", 1));

@@ -49,7 +49,7 @@ fn claim(world: &mut World, source: &str, object: &ObjectKey) {
 }
 
 #[test]
-fn a_source_sets_what_it_was_given_and_nothing_else() {
+fn a_source_sets_only_what_its_permissions_allow() {
     let mut world = with_shop(json!({"may": {"namespaces": ["shop"]}}));
     accept(&mut world, SHOP, vec![web("a")]);
     let elsewhere = desired(&service("web"), spec("a", 1));
@@ -63,21 +63,21 @@ fn a_source_sets_what_it_was_given_and_nothing_else() {
 }
 
 #[test]
-fn a_source_removes_nothing_where_it_has_lost_its_rights_and_may_hand_it_over() {
+fn a_source_removes_nothing_outside_its_permissions_but_may_transfer_it() {
     let mut world = with_shop(json!({}));
     let key = web("a").key;
     accept(&mut world, SHOP, vec![web("a")]);
     let narrow = json!({"may": {"namespaces": ["bank"]}});
     world.commit(vec![declaring(KIND, "shop", narrow)], Vec::new());
-    let letting_go = world.stage(SHOP, Vec::new(), vec![key.clone()]);
-    assert_eq!(world.refused(letting_go.clone()).code, Code::BeyondRights);
+    let releasing = world.stage(SHOP, Vec::new(), vec![key.clone()]);
+    assert_eq!(world.refused(releasing.clone()).code, Code::BeyondRights);
     claim(&mut world, SOURCE, &key);
-    world.done(letting_go);
+    world.done(releasing);
     assert_eq!(world.object(&key).source.as_deref(), Some(SOURCE));
 }
 
 #[test]
-fn nor_does_it_remove_that_by_a_source_which_it_has_declared() {
+fn a_source_cannot_remove_a_forbidden_object_through_a_child_source() {
     let may = |namespaces: Value| json!({"may": {"namespaces": namespaces, "kinds": ["*", KIND]}});
     let mut world = with_shop(may(json!(["bank", "shop"])));
     let below = ObjectKey::new(KIND, ns("bank"), "below");
@@ -92,7 +92,7 @@ fn nor_does_it_remove_that_by_a_source_which_it_has_declared() {
 }
 
 #[test]
-fn no_source_takes_what_another_has_and_it_goes_over_with_its_tasks_once_that_lets_go() {
+fn an_object_transfers_with_its_tasks_only_after_its_source_releases_it() {
     let mut world = with_shop(json!({}));
     let (key, agent) = (web("a").key, world.agent(4, 1024));
     world.commit(vec![web("a")], Vec::new());
@@ -107,7 +107,7 @@ fn no_source_takes_what_another_has_and_it_goes_over_with_its_tasks_once_that_le
 }
 
 #[test]
-fn what_has_gone_over_is_a_change_in_the_history_of_who_takes_it() {
+fn a_transfer_appears_in_the_history_of_the_new_owner() {
     let mut world = with_shop(json!({}));
     let key = web("a").key;
     world.commit(vec![web("a")], Vec::new());
@@ -128,12 +128,12 @@ fn what_has_gone_over_is_a_change_in_the_history_of_who_takes_it() {
 }
 
 #[test]
-fn of_two_that_want_an_object_it_does_not_go_to_the_one_that_is_held() {
+fn an_object_that_two_sources_declare_is_not_transferred_to_the_held_one() {
     let mut world = with_shop(json!({}));
     let (key, held) = (web("a").key, "Source/held");
     let objects = vec![web("a"), declaring(KIND, "held", json!({}))];
     world.commit(objects, Vec::new());
-    // It has applied another revision than it says that it has seen.
+    // Its applied revision differs from the one that it reports as observed.
     accept(&mut world, held, vec![desired(&service("a"), spec("a", 1))]);
     claim(&mut world, held, &key);
     claim(&mut world, SHOP, &key);
@@ -142,7 +142,7 @@ fn of_two_that_want_an_object_it_does_not_go_to_the_one_that_is_held() {
 }
 
 #[test]
-fn what_a_source_wants_and_may_not_have_does_not_go_over() {
+fn an_object_is_not_transferred_to_a_source_without_permission() {
     let mut world = with_shop(json!({"may": {"namespaces": ["bank"]}}));
     let key = web("a").key;
     world.commit(vec![web("a")], Vec::new());
@@ -152,7 +152,7 @@ fn what_a_source_wants_and_may_not_have_does_not_go_over() {
 }
 
 #[test]
-fn a_source_that_goes_leaves_orphans_which_a_person_removes_or_another_source_takes() {
+fn a_removed_source_leaves_orphans_that_a_user_removes_or_another_source_adopts() {
     let mut world = with_shop(json!({}));
     let api = desired(&service("api"), spec("a", 1));
     accept(&mut world, SHOP, vec![web("a"), api.clone()]);
@@ -177,7 +177,7 @@ fn a_source_that_goes_leaves_orphans_which_a_person_removes_or_another_source_ta
 }
 
 #[test]
-fn with_a_source_that_says_so_goes_what_may_go_by_itself() {
+fn on_remove_delete_deletes_only_objects_that_prune_automatically() {
     let mut world = with_shop(json!({"onRemove": "delete"}));
     let mut db = desired(&service("db"), spec("a", 1));
     db.lifecycle.prune = PrunePolicy::Confirm;
@@ -191,7 +191,7 @@ fn with_a_source_that_says_so_goes_what_may_go_by_itself() {
 }
 
 #[test]
-fn no_more_sources_are_declared_than_are_followed() {
+fn the_number_of_sources_is_limited() {
     let mut world = with_shop(json!({}));
     let many = (0..2 * MAX_SOURCES).map(|n| declaring(KIND, &format!("s{n}"), json!({})));
     assert_eq!(
@@ -203,7 +203,7 @@ fn no_more_sources_are_declared_than_are_followed() {
 #[test]
 fn a_suspension_and_a_pin_stop_what_was_planned_before_them_until_they_end() {
     let key = web("a").key;
-    for said in [
+    for given in [
         Order::Suspend(None),
         Order::Suspend(Some(key)),
         Order::Pin(revision(2)),
@@ -214,11 +214,11 @@ fn a_suspension_and_a_pin_stop_what_was_planned_before_them_until_they_end() {
         let lasts = Some(Millis(60_000));
         world.done(Command::SetOverride(SetOverride {
             lasts,
-            ..order(SHOP, said)
+            ..order(SHOP, given)
         }));
         world.state = through_snapshot(&world.state);
-        let told = world.refused(planned.clone()).message;
-        assert!(told.contains("it leaks"), "{told}");
+        let denial = world.refused(planned.clone()).message;
+        assert!(denial.contains("it leaks"), "{denial}");
         world.wait(60_000);
         world.done(planned);
     }
@@ -270,7 +270,7 @@ fn an_approval_lets_one_plan_through_once() {
 }
 
 #[test]
-fn consent_is_given_up_without_approval_and_not_changed() {
+fn consent_can_be_dropped_without_approval_but_not_changed() {
     let mut world = with_shop(json!({"approve": "manual"}));
     accept(&mut world, SHOP, Vec::new());
     let plan = Digest::of(b"plan");
@@ -327,13 +327,13 @@ fn a_revision_is_promoted_only_while_it_has_been_healthy_for_long_enough() {
         soak,
         ..order(prod, Order::Promote(revision.clone()))
     });
-    let told = |world: &World| {
+    let denial = |world: &World| {
         let key = ObjectKey::new("Environment", ns("default"), "prod");
         object_status(&world.state, &world.object(&key)).message
     };
     world.done(fate(Health::Suspended));
-    let off_trial = world.refused(promote.clone()).message;
-    assert!(off_trial.contains("on its branch"), "{off_trial}");
+    let unverified = world.refused(promote.clone()).message;
+    assert!(unverified.contains("on its branch"), "{unverified}");
     for (health, left) in [
         (Health::Healthy, 1000),
         (Health::Progressing, 0),
@@ -344,7 +344,11 @@ fn a_revision_is_promoted_only_while_it_has_been_healthy_for_long_enough() {
             Some((_, since)) => format!("is promoted at {}", WallTime(since.0 + left)),
             None => format!("is not promoted while it is Progressing in {staging}"),
         };
-        assert!(told(&world).unwrap().contains(&next), "{:?}", told(&world));
+        assert!(
+            denial(&world).unwrap().contains(&next),
+            "{:?}",
+            denial(&world)
+        );
         let status = json!(status_report(&world.state, Some(&ns("shop")), WallTime(0)));
         assert!(status["sources"].to_string().contains(&next), "{status}");
         world.wait(400);
@@ -352,7 +356,7 @@ fn a_revision_is_promoted_only_while_it_has_been_healthy_for_long_enough() {
     }
     world.wait(600);
     world.done(promote);
-    assert_eq!(told(&world), None);
+    assert_eq!(denial(&world), None);
     world.commit(
         vec![declaring("Environment", "prod", json!({}))],
         Vec::new(),
@@ -370,7 +374,7 @@ fn a_revision_is_promoted_only_while_it_has_been_healthy_for_long_enough() {
 }
 
 #[test]
-fn what_its_owner_sets_in_an_ignored_field_is_no_drift_and_outlasts_commits() {
+fn an_owners_value_in_an_ignored_field_is_no_drift_and_survives_commits() {
     let mut world = with_shop(json!({}));
     let key = web("a").key;
     let scaled = |version| {
@@ -386,7 +390,7 @@ fn what_its_owner_sets_in_an_ignored_field_is_no_drift_and_outlasts_commits() {
             path,
             value: json!(instances),
         };
-        world.as_person(who, Command::SetField(set));
+        world.apply_as_user(who, Command::SetField(set));
         world.object(&key).sync()
     };
     world.commit(vec![scaled("a")], Vec::new());
@@ -399,7 +403,7 @@ fn what_its_owner_sets_in_an_ignored_field_is_no_drift_and_outlasts_commits() {
 }
 
 #[test]
-fn who_owns_one_item_of_a_list_and_takes_it_away_doubles_no_other() {
+fn removing_an_owned_list_item_duplicates_no_other() {
     let mut world = with_shop(json!({}));
     let listing = |version| {
         let (mut web, mut listed) = (web(version), spec(version, 1));
@@ -416,7 +420,7 @@ fn who_owns_one_item_of_a_list_and_takes_it_away_doubles_no_other() {
         path: "/spec/more/0".to_owned(),
         value: json!(null),
     };
-    world.as_person("ada", Command::SetField(set));
+    world.apply_as_user("ada", Command::SetField(set));
     assert_eq!(world.object(&key).sync(), Sync::OutOfSync);
     world.commit(vec![listing("b")], Vec::new());
     assert_eq!(world.object(&key).spec.value()["more"], json!(["a", "b"]));
@@ -443,12 +447,12 @@ fn the_history_is_bounded_in_rows_and_in_changes_at_the_cost_of_the_source_that_
         (last.changes.len(), last.more),
         (Happening::MAX_CHANGES, 1000)
     );
-    // A row has gone from the middle.
+    // A row was evicted from the middle.
     assert_eq!(world.state.hashed_from(&earlier).hash(), world.state.hash());
 }
 
 #[test]
-fn what_was_to_go_over_is_not_removed_where_nobody_wants_it_any_more() {
+fn a_planned_transfer_does_not_delete_an_object_that_no_source_declares_any_more() {
     let mut world = with_shop(json!({}));
     world.commit(vec![web("a")], Vec::new());
     let Command::Accept(accept) = world.stage(SOURCE, Vec::new(), vec![web("a").key]) else {
@@ -461,7 +465,7 @@ fn what_was_to_go_over_is_not_removed_where_nobody_wants_it_any_more() {
 }
 
 #[test]
-fn a_source_that_was_declared_by_one_that_is_gone_sets_and_removes_nothing() {
+fn a_source_whose_parent_was_removed_sets_and_removes_nothing() {
     let mut world = with_shop(json!({"may": {"kinds": ["*", KIND]}}));
     accept(&mut world, SHOP, vec![declaring(KIND, "child", json!({}))]);
     accept(&mut world, "Source/child", vec![web("a")]);
@@ -497,7 +501,7 @@ fn the_secrets_of_a_source_are_in_use_and_their_files_are_kept() {
 }
 
 #[test]
-fn an_override_whose_time_is_over_gets_one_row() {
+fn an_expired_override_gets_one_history_row() {
     let mut world = with_shop(json!({}));
     accept(&mut world, SHOP, vec![web("a")]);
     world.done(Command::SetOverride(SetOverride {
@@ -514,7 +518,7 @@ fn an_override_whose_time_is_over_gets_one_row() {
 }
 
 #[test]
-fn a_row_names_the_fields_that_differ_and_of_too_many_what_they_are_in() {
+fn a_history_row_names_the_changed_fields_or_their_parents_if_there_are_too_many() {
     let mut world = with_shop(json!({}));
     let mut fields = |spec: Value| {
         accept(&mut world, SHOP, vec![declaring("Note", "n", spec)]);
@@ -531,12 +535,12 @@ fn a_row_names_the_fields_that_differ_and_of_too_many_what_they_are_in() {
 }
 
 #[test]
-fn what_is_done_by_hand_has_a_row_with_who_and_no_value() {
+fn a_manual_change_has_a_history_row_with_its_principal_and_no_value() {
     let mut world = with_shop(json!({}));
     let (key, agent) = (web("a").key, world.agent(4, 1024));
     world.commit(vec![web("a")], Vec::new());
     let task = world.launch(&key, 0, agent);
-    world.set_by_hand(&key, "/spec/word", json!("canary"));
+    world.set_manually(&key, "/spec/word", json!("canary"));
     let row = newest(&world);
     assert_eq!((row.outcome, &*row.source), (Outcome::Edited, SOURCE));
     assert_eq!(row.by.actor, "alice");
@@ -555,17 +559,17 @@ fn what_is_done_by_hand_has_a_row_with_who_and_no_value() {
             Command::DeclareSource(Box::new(DeclareSource { object })),
         ),
     ] {
-        world.as_person(who, command);
+        world.apply_as_user(who, command);
         let row = newest(&world);
         assert_eq!((row.outcome, &*row.by.actor), (Outcome::Edited, who));
     }
-    world.as_person("eve", Command::StopTask(StopTask { task }));
+    world.apply_as_user("eve", Command::StopTask(StopTask { task }));
     assert_eq!(newest(&world).by.actor, "di", "it was asked to end already");
     assert!(through_snapshot(&world.state) == world.state);
 }
 
 #[test]
-fn how_far_receivers_were_told_only_goes_up_and_is_kept() {
+fn the_notification_cursor_only_increases_and_is_stored() {
     let mut world = with_shop(json!({}));
     for number in [2, 1] {
         world.done(Command::RecordNotified(RecordNotified { number }));
@@ -574,12 +578,12 @@ fn how_far_receivers_were_told_only_goes_up_and_is_kept() {
 }
 
 #[test]
-fn the_revision_that_takes_over_what_was_set_by_hand_has_the_change_also_after_a_suspension() {
+fn the_revision_that_adopts_a_manual_change_lists_it_also_after_a_suspension() {
     let key = web("a").key;
     for is_late in [false, true] {
         let mut world = with_shop(json!({}));
         accept(&mut world, SHOP, vec![web("a")]);
-        world.set_by_hand(&key, "/spec/instances", json!(2));
+        world.set_manually(&key, "/spec/instances", json!(2));
         let taking = world.stage(SHOP, vec![desired(&key, spec("a", 2))], Vec::new());
         let Command::Accept(mut taking) = taking else {
             unreachable!()
@@ -611,12 +615,12 @@ fn the_revision_that_takes_over_what_was_set_by_hand_has_the_change_also_after_a
 }
 
 #[test]
-fn a_revert_is_one_generation_with_one_row_and_wants_the_role_of_what_it_changes() {
+fn a_revert_is_one_generation_with_one_row_and_needs_the_role_for_what_it_changes() {
     let mut world = with_shop(json!({}));
     let key = web("a").key;
     accept(&mut world, SHOP, vec![web("a")]);
-    world.set_by_hand(&key, "/spec/instances", json!(2));
-    world.set_by_hand(&key, "/spec/run/command", json!("b"));
+    world.set_manually(&key, "/spec/instances", json!(2));
+    world.set_manually(&key, "/spec/run/command", json!("b"));
     let revert = |object: &ObjectKey| {
         Command::SetField(SetField {
             object: object.clone(),
@@ -642,7 +646,7 @@ fn a_revert_is_one_generation_with_one_row_and_wants_the_role_of_what_it_changes
         ("/spec/digest", Role::Operator),
         ("/spec/certified", Role::Admin),
     ] {
-        world.set_by_hand(&key, path, json!({}));
+        world.set_manually(&key, path, json!({}));
         assert_eq!(revert(&key).required_role(&world.state).unwrap().0, role);
     }
 }

@@ -31,7 +31,7 @@ fn lift(world: &World, source: &str, anyway: bool) -> Command {
     })
 }
 
-fn foresee(world: &mut World, source: &str, outlook: Outlook) {
+fn report_outlook(world: &mut World, source: &str, outlook: Outlook) {
     world.done(Command::ReportSource(SourceReport {
         source: source.to_owned(),
         outlook,
@@ -56,7 +56,7 @@ fn with_environment(source: serde_json::Value, mut own: serde_json::Value) -> Wo
     let mut world = with_shop(source);
     own["source"] = json!("shop");
     world.commit(vec![declaring("Environment", "prod", own)], Vec::new());
-    foresee(&mut world, SHOP, Outlook::default());
+    report_outlook(&mut world, SHOP, Outlook::default());
     world
 }
 
@@ -199,16 +199,16 @@ fn an_unpin_waits_for_a_revision_without_the_rolled_back_release() {
     world.state = through_snapshot(&world.state);
     let unread = world.refused(lift(&world, SHOP, false));
     assert_eq!(unread.code, Code::WouldUndo);
-    foresee(&mut world, SHOP, waiting(vec![web("").key]));
+    report_outlook(&mut world, SHOP, waiting(vec![web("").key]));
     let refusal = world.refused(lift(&world, SHOP, false));
     assert!(refusal.message.ends_with("Service shop/web"), "{refusal}");
     let tip = revision(99);
     let mut unapplied = waiting(vec![web("").key]);
     unapplied.waiting.as_mut().unwrap().revision = tip.clone();
-    foresee(&mut world, SHOP, unapplied);
+    report_outlook(&mut world, SHOP, unapplied);
     let pin = Command::SetOverride(order(SHOP, Order::Pin(tip)));
     assert_eq!(world.refused(pin).code, Code::WouldUndo);
-    foresee(&mut world, SHOP, waiting(Vec::new()));
+    report_outlook(&mut world, SHOP, waiting(Vec::new()));
     world.done(lift(&world, SHOP, false));
 
     let (mut world, ..) = rolled_back();
@@ -240,7 +240,7 @@ fn a_resume_waits_until_git_has_the_latest_manual_change() {
             let refusal = world.refused(lift(&world, source, false));
             assert_eq!(refusal.code, Code::WouldUndo);
             let committed = vec![(key.clone(), world.object(&key).generation)];
-            foresee(
+            report_outlook(
                 &mut world,
                 PROD,
                 Outlook {
@@ -303,7 +303,7 @@ fn a_pin_from_before_the_upgrade_is_lifted_only_on_request() {
         by: None,
         restores: Vec::new(),
     }));
-    foresee(
+    report_outlook(
         &mut world,
         SHOP,
         Outlook {

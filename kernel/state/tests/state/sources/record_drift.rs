@@ -44,18 +44,18 @@ fn update(items: Vec<DriftItem>) -> Command {
     })
 }
 
-fn told(world: &World, reason: &str) -> usize {
+fn count_events(world: &World, reason: &str) -> usize {
     let events = world.state.events.iter();
     events.filter(|event| event.reason == reason).count()
 }
 
 #[test]
-fn open_items_are_replaced_and_told_once() {
+fn open_items_are_replaced_and_reported_once() {
     let mut world = World::new();
     world.done(update(vec![item("web", None)]));
     world.done(update(vec![item("web", None), item("api", None)]));
     assert_eq!(world.state.drift.len(), 2);
-    assert_eq!(told(&world, "DriftSeen"), 2);
+    assert_eq!(count_events(&world, "DriftSeen"), 2);
     let before = world.state.clone();
     world.done(update(vec![item("web", None), item("api", None)]));
     assert!(is_unchanged(&before, &world.state));
@@ -71,7 +71,7 @@ fn healed_items_are_added_once() {
         world.done(update(vec![item("web", Some(7))]));
     }
     assert_eq!(world.state.drift.len(), 1);
-    assert_eq!(told(&world, "DriftHealed"), 1);
+    assert_eq!(count_events(&world, "DriftHealed"), 1);
 }
 
 #[test]
@@ -91,7 +91,7 @@ fn the_newest_hundred_healed_items_are_kept() {
 }
 
 #[test]
-fn healed_items_keep_the_beginning_of_long_values_and_are_told_once() {
+fn healed_items_truncate_long_values_and_are_reported_once() {
     let mut world = World::new();
     let long = |at: u64| {
         let field = |n: usize| FieldDrift {
@@ -124,7 +124,7 @@ fn healed_items_keep_the_beginning_of_long_values_and_are_told_once() {
 }
 
 #[test]
-fn what_agents_see_is_left_to_agents() {
+fn a_source_update_leaves_agent_drift_unchanged() {
     let mut world = World::new();
     let agent = world.agent(4, 1024);
     world.serve(&service("web"), spec("a", 1));
@@ -174,12 +174,12 @@ fn news(items: Vec<DriftItem>) -> Command {
 }
 
 #[test]
-fn news_come_in_requests_of_their_own_and_leave_the_rest() {
+fn a_delta_update_leaves_other_items_unchanged() {
     let mut world = World::new();
     world.done(news(vec![item("web", None)]));
     world.done(news(vec![item("api", None)]));
     assert_eq!(world.state.drift.len(), 2);
-    assert_eq!(told(&world, "DriftSeen"), 2);
+    assert_eq!(count_events(&world, "DriftSeen"), 2);
     world.done(news(vec![item("web", Some(7))]));
     let states: Vec<(String, DriftState)> = world
         .state
@@ -197,7 +197,7 @@ fn news_come_in_requests_of_their_own_and_leave_the_rest() {
 }
 
 #[test]
-fn an_item_that_goes_on_takes_the_place_of_the_known_one_and_its_new_field_is_told() {
+fn a_continuing_item_replaces_the_known_one_and_its_new_field_is_reported() {
     let mut world = World::new();
     world.done(news(vec![item("web", None)]));
     let mut more = item("web", None);
@@ -210,15 +210,15 @@ fn an_item_that_goes_on_takes_the_place_of_the_known_one_and_its_new_field_is_to
     });
     world.done(news(vec![more]));
     assert_eq!(world.state.drift.len(), 1);
-    assert_eq!(told(&world, "DriftSeen"), 2);
+    assert_eq!(count_events(&world, "DriftSeen"), 2);
     world.done(news(vec![item("web", None)]));
     assert_eq!(world.state.drift.len(), 1);
-    assert_eq!(told(&world, "DriftSeen"), 2);
-    assert_eq!(told(&world, "DriftHealed"), 0);
+    assert_eq!(count_events(&world, "DriftSeen"), 2);
+    assert_eq!(count_events(&world, "DriftHealed"), 0);
 }
 
 #[test]
-fn more_open_items_than_are_kept_are_refused_and_none_is_lost() {
+fn open_items_above_the_limit_are_refused_and_none_is_lost() {
     let mut world = World::new();
     let some = |count: usize| (0..count).map(|n| item(&format!("s{n}"), None)).collect();
     world.done(news(some(5_000)));
@@ -233,7 +233,7 @@ fn more_open_items_than_are_kept_are_refused_and_none_is_lost() {
 }
 
 #[test]
-fn open_items_of_more_bytes_than_are_kept_are_refused_until_others_have_gone() {
+fn open_items_above_the_byte_limit_are_refused_until_others_heal() {
     let mut world = World::new();
     let large = |n: usize, healed_at| {
         let mut large = item(&format!("s{n}"), healed_at);
@@ -241,7 +241,7 @@ fn open_items_of_more_bytes_than_are_kept_are_refused_until_others_have_gone() {
         large
     };
     let mut kept = 0;
-    // Twice as much as there is room for, in requests that each fit an entry.
+    // Twice the limit, in requests that each fit an entry.
     for n in 0..2 * DriftItem::MAX_OPEN_BYTES / (100 << 10) {
         let before = world.state.clone();
         match world.apply(news(vec![large(n, None)])) {

@@ -1,4 +1,4 @@
-//! A workload whose kind leaves it to its scheduler to end its tasks when it is removed.
+//! A removed workload whose scheduler stops its tasks in order.
 
 use kelson_model::agent::AgentState;
 use kelson_model::code::Code;
@@ -27,7 +27,7 @@ fn removed(version: u32, spec: Value) -> (World, WorkloadId, [TaskId; 2]) {
     let workload = world.serve(&db, spec);
     let tasks = [0, 1].map(|slot| world.launch(&db, slot, agent));
     for task in tasks {
-        world.say(task, TaskState::Running);
+        world.report_state(task, TaskState::Running);
     }
     world.commit(Vec::new(), vec![db]);
     (world, workload, tasks)
@@ -44,20 +44,20 @@ fn orphans(world: &World) -> usize {
 }
 
 #[test]
-fn its_tasks_run_until_its_scheduler_ends_them_and_it_goes_with_the_last() {
+fn its_tasks_run_until_its_scheduler_stops_them_and_it_is_deleted_with_the_last() {
     let (mut world, _, tasks) = removed(CLUSTER_VERSION, with_volume(spec("a", 2), 8));
     for task in tasks {
         assert!(world.object(&service("db")).is_removed && runs(&world, task));
         assert_eq!(orphans(&world), 0);
         world.kill(task, StopReason::Removed);
-        world.say(task, TaskState::Killed);
+        world.report_state(task, TaskState::Killed);
     }
     assert!(world.state.objects.is_empty() && world.state.tasks.is_empty());
     assert_eq!(orphans(&world), 2);
 }
 
 #[test]
-fn wanted_again_meanwhile_it_is_the_same_workload_with_its_tasks_and_volumes() {
+fn declared_again_meanwhile_it_is_the_same_workload_with_its_tasks_and_volumes() {
     let with_data = || with_volume(spec("a", 2), 8);
     let (mut world, workload, tasks) = removed(CLUSTER_VERSION, with_data());
     world.kill(tasks[1], StopReason::Removed);
@@ -70,7 +70,7 @@ fn wanted_again_meanwhile_it_is_the_same_workload_with_its_tasks_and_volumes() {
 }
 
 #[test]
-fn its_tasks_are_asked_to_end_when_another_workload_takes_its_name() {
+fn its_tasks_are_stopped_when_another_workload_takes_its_name() {
     let (mut world, _, tasks) = removed(CLUSTER_VERSION, spec("a", 2));
     world.serve(&service("next"), spec("b", 1));
     let renamed = moved(&service("db"), "next", spec("b", 1));
@@ -79,14 +79,14 @@ fn its_tasks_are_asked_to_end_when_another_workload_takes_its_name() {
 }
 
 #[test]
-fn beside_members_that_do_not_know_of_an_order_it_goes_as_any_other() {
+fn at_an_older_cluster_version_it_is_removed_like_any_other() {
     let (mut world, workload, tasks) = removed(1, spec("a", 2));
     assert_eq!(tasks.map(|task| runs(&world, task)), [false, false]);
     assert_ne!(world.serve(&service("db"), spec("a", 2)), workload);
 }
 
 #[test]
-fn its_volumes_are_not_given_up_as_orphans_are() {
+fn its_volumes_cannot_be_deleted_as_orphans() {
     let (mut world, ..) = removed(CLUSTER_VERSION, with_volume(spec("a", 2), 8));
     let (volume, owned) = (VolumeId(1), false);
     let refusal = world.refused(Command::DeleteVolume(DeleteVolume { volume, owned }));
@@ -105,7 +105,7 @@ fn another_source_does_not_bring_it_back() {
 }
 
 #[test]
-fn its_tasks_are_asked_to_end_when_its_scheduler_sees_to_that_no_more() {
+fn its_tasks_are_stopped_when_its_scheduler_no_longer_orders_removals() {
     let (mut world, _, tasks) = removed(CLUSTER_VERSION, with_volume(spec("a", 2), 8));
     world.done(Command::InstallFramework(Box::new(install("3"))));
     assert_eq!(tasks.map(|task| runs(&world, task)), [false, false]);
@@ -113,7 +113,7 @@ fn its_tasks_are_asked_to_end_when_its_scheduler_sees_to_that_no_more() {
 }
 
 #[test]
-fn a_task_that_holds_the_others_up_is_named() {
+fn a_task_that_blocks_the_removal_is_named() {
     let (mut world, _, tasks) = removed(CLUSTER_VERSION, spec("a", 2));
     world.kill(tasks[1], StopReason::Removed);
     let status = |world: &World| object_status(&world.state, &world.object(&service("db")));
@@ -124,7 +124,7 @@ fn a_task_that_holds_the_others_up_is_named() {
 }
 
 #[test]
-fn a_task_that_its_scheduler_has_passed_over_holds_nobody_up() {
+fn a_task_that_its_scheduler_has_skipped_blocks_nothing() {
     let (mut world, _, tasks) = removed(CLUSTER_VERSION, spec("a", 2));
     let (agent, db) = (world.agent(4, 1024), service("db"));
     world.serve(&db, spec("a", 3));

@@ -1,4 +1,4 @@
-//! A workload that gets another name.
+//! Renaming a workload.
 
 use kelson_model::code::Code;
 use kelson_model::id::VolumeId;
@@ -13,7 +13,7 @@ use kelson_state::command::Command;
 use serde_json::Value;
 
 use crate::support::world::{
-    SOURCE, World, desired, keeper, ns, seat, service, service_in, spec, through_snapshot,
+    SOURCE, World, desired, ns, seat, service, service_in, spec, through_snapshot, volume_agent,
     with_volume,
 };
 
@@ -27,49 +27,49 @@ pub(crate) fn moved(key: &ObjectKey, from: &str, spec: Value) -> DesiredObject {
 }
 
 #[test]
-fn a_renamed_workload_keeps_its_tasks_and_volumes_and_no_turn_counts_that_knew_the_old_name() {
+fn a_renamed_workload_keeps_its_tasks_and_volumes_and_turns_with_the_old_name_are_aborted() {
     let mut world = World::new();
-    let agent = world.attach(keeper(4, 1024));
+    let agent = world.attach(volume_agent(4, 1024));
     let (db, with_data) = (service("db"), || with_volume(spec("a", 1), 8));
     let workload = world.serve(&db, with_data());
     let task = world.launch(&db, 0, agent);
-    world.say(task, TaskState::Running);
-    let told = |world: &World, task| assignment(&world.state, world.seen(task));
-    let (before, under_way) = (told(&world, task), world.turn(&seat("default")));
+    world.report_state(task, TaskState::Running);
+    let assigned = |world: &World, task| assignment(&world.state, world.seen(task));
+    let (before, in_flight) = (assigned(&world, task), world.turn(&seat("default")));
     for (from, to) in [("db", "store"), ("store", "ledger")] {
         world.commit(vec![moved(&service(to), from, with_data())], Vec::new());
         assert!(!world.state.objects.contains_key(&service(from)));
         assert_eq!(world.workload(&service(to)), workload);
         assert_eq!(world.object(&service(to)).generation, 1);
         assert_eq!(*world.seen(task).object(), service(to));
-        assert_eq!(told(&world, task), before);
+        assert_eq!(assigned(&world, task), before);
         let named = |name| Vec::from_iter(world.state.tasks_named(name).map(|it| it.id()));
         assert_eq!((named(from), named(to)), (vec![], vec![task]));
     }
-    let reply = world.apply(Command::CommitTurn(under_way));
+    let reply = world.apply(Command::CommitTurn(in_flight));
     assert!(matches!(reply, Reply::Void { .. }), "{reply:?}");
     assert!(through_snapshot(&world.state) == world.state);
 
-    // The next task gets the volume, by what is written on it.
-    world.say(task, TaskState::Failed);
+    // The next task gets the volume by its label.
+    world.report_state(task, TaskState::Failed);
     let next = world.launch(&service("ledger"), 0, agent);
     let (AssignedAction::Run(first), AssignedAction::Run(second)) =
-        (before.order, told(&world, next).order)
+        (before.order, assigned(&world, next).order)
     else {
-        panic!("they are not told to run");
+        panic!("they have no run order");
     };
     assert_eq!(first.volumes, second.volumes);
 }
 
 #[test]
-fn nothing_is_renamed_that_is_elsewhere_is_suspended_or_would_get_the_volumes_of_another() {
+fn a_rename_is_refused_across_owners_when_suspended_or_onto_the_volumes_of_another() {
     let mut world = World::new();
-    let agent = world.attach(keeper(4, 1024));
+    let agent = world.attach(volume_agent(4, 1024));
     let (old, web) = (service("old"), service("web"));
     world.serve(&old, with_volume(spec("a", 1), 8));
     let task = world.launch(&old, 0, agent);
-    world.say(task, TaskState::Running);
-    world.say(task, TaskState::Failed);
+    world.report_state(task, TaskState::Running);
+    world.report_state(task, TaskState::Failed);
     world.commit(Vec::new(), vec![old.clone()]);
     let workload = world.serve(&web, spec("a", 1));
 
@@ -99,11 +99,11 @@ fn nothing_is_renamed_that_is_elsewhere_is_suspended_or_would_get_the_volumes_of
 #[test]
 fn a_name_finds_the_tasks_of_its_object_and_of_a_deleted_predecessor() {
     let mut world = World::new();
-    let agent = world.attach(keeper(4, 1024));
+    let agent = world.attach(volume_agent(4, 1024));
     let mut deploy = |name| {
         world.serve(&service(name), spec("a", 1));
         let task = world.launch(&service(name), 0, agent);
-        world.say(task, TaskState::Running);
+        world.report_state(task, TaskState::Running);
         task
     };
     let (old, _other) = (deploy("web"), deploy("web-2"));
@@ -116,14 +116,14 @@ fn a_name_finds_the_tasks_of_its_object_and_of_a_deleted_predecessor() {
 }
 
 #[test]
-fn watchers_hear_when_the_last_volume_under_a_former_name_goes() {
+fn watchers_are_notified_when_the_last_volume_under_a_former_name_is_deleted() {
     let mut world = World::new();
-    let agent = world.attach(keeper(4, 1024));
+    let agent = world.attach(volume_agent(4, 1024));
     let (web, www) = (service("web"), service("www"));
     world.serve(&web, with_volume(spec("a", 1), 8));
     let task = world.launch(&web, 0, agent);
-    world.say(task, TaskState::Running);
-    world.say(task, TaskState::Failed);
+    world.report_state(task, TaskState::Running);
+    world.report_state(task, TaskState::Failed);
     world.commit(Vec::new(), vec![web]);
     world.commit(vec![moved(&www, "web", spec("a", 1))], Vec::new());
     let before = world.object(&www).row_changed;

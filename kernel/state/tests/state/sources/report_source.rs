@@ -31,7 +31,7 @@ fn the_same_report_changes_nothing() {
 }
 
 #[test]
-fn faults_and_holds_are_told_once() {
+fn errors_and_holds_are_reported_once() {
     let mut world = World::new();
     let bad = SourceReport {
         errors: (0..2000).map(fault).collect(),
@@ -52,8 +52,8 @@ fn faults_and_holds_are_told_once() {
     }));
     assert_eq!(world.state.sources[SOURCE].errors.len(), 1000);
     for reason in ["RevisionRefused", "RevisionHeld"] {
-        let told = world.state.events.iter().filter(|e| e.reason == reason);
-        assert_eq!(told.count(), 1, "{reason}");
+        let emitted = world.state.events.iter().filter(|e| e.reason == reason);
+        assert_eq!(emitted.count(), 1, "{reason}");
     }
 }
 
@@ -65,7 +65,7 @@ fn rows(world: &World, outcome: Outcome) -> Vec<Option<Revision>> {
 }
 
 #[test]
-fn a_revision_with_the_faults_and_holds_of_the_one_before_has_rows_of_its_own() {
+fn a_revision_with_the_errors_and_holds_of_the_previous_one_has_its_own_rows() {
     let mut world = World::new();
     let both = [Some(revision(8)), Some(revision(9))];
     for observed in both.clone() {
@@ -79,7 +79,7 @@ fn a_revision_with_the_faults_and_holds_of_the_one_before_has_rows_of_its_own() 
 }
 
 #[test]
-fn a_hold_is_not_of_a_revision_that_is_applied_and_has_turned_out() {
+fn a_hold_is_not_attributed_to_an_applied_revision_with_a_result() {
     let mut world = World::new();
     world.commit(vec![desired(&service("web"), spec("a", 1))], Vec::new());
     let (applied, newer) = (world.applied(SOURCE), Some(revision(9)));
@@ -100,7 +100,7 @@ fn a_hold_is_not_of_a_revision_that_is_applied_and_has_turned_out() {
 }
 
 #[test]
-fn a_hold_is_not_of_the_revision_of_a_repository_that_is_behind() {
+fn a_hold_is_not_attributed_to_the_revision_of_a_lagging_repository() {
     let mut world = World::new();
     let behind = held_for(HoldReason::Behind, Some(revision(8)));
     world.done(Command::ReportSource(behind));

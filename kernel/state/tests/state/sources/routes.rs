@@ -14,7 +14,7 @@ use kelson_state::report::object_status;
 use kelson_state::version::CLUSTER_VERSION;
 use serde_json::json;
 
-use crate::support::frameworks::{from_git, put_in_force, world_with};
+use crate::support::frameworks::{activate_framework, from_git, world_with};
 use crate::support::sources::{SHOP, accept, declaring, shop_in, with_shop};
 use crate::support::world::{World, desired, ns, refused};
 
@@ -109,7 +109,7 @@ fn manual_edits_are_validated_and_only_an_administrator_changes_hosts() {
         vec![route("bank", "b.test"), route("shop", "s.test")],
         Vec::new(),
     );
-    world.set_by_hand(&key("bank"), "/spec/hosts/0", json!("c.test"));
+    world.set_manually(&key("bank"), "/spec/hosts/0", json!("c.test"));
     for (path, value, role) in [
         ("/spec/hosts/0", json!("b.test"), Role::Admin),
         ("/spec/hosts", json!(["c.test"]), Role::Admin),
@@ -117,7 +117,7 @@ fn manual_edits_are_validated_and_only_an_administrator_changes_hosts() {
         ("/spec/rules", json!(7), Role::Operator),
     ] {
         assert_eq!(
-            refused(world.set_by_hand(&key("shop"), path, value.clone())).code,
+            refused(world.set_manually(&key("shop"), path, value.clone())).code,
             Code::BadRoute
         );
         let edit = Command::SetField(SetField {
@@ -149,7 +149,7 @@ fn a_framework_keeps_its_kind_route_but_cannot_displace_routes_in_use() {
     let framework = from_git("buses", "Route");
     let mut world = World::at(2);
     world.commit(vec![desired(&framework.key, json!({}))], Vec::new());
-    put_in_force(&mut world, &framework);
+    activate_framework(&mut world, &framework);
     let mut world = upgraded(world);
     world.commit(vec![declaring("Source", "shop", json!({}))], Vec::new());
     accept(&mut world, SHOP, vec![route("shop", "Not a host")]);

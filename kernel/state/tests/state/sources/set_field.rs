@@ -19,11 +19,11 @@ fn set(object: &ObjectKey, path: &str, value: Value) -> Command {
 }
 
 #[test]
-fn a_change_by_hand_makes_a_generation_and_is_out_of_sync_until_git_says_the_same() {
+fn a_manual_change_makes_a_generation_and_is_out_of_sync_until_git_matches() {
     let mut world = World::new();
     let web = service("web");
     world.serve(&web, spec("a", 1));
-    let reply = world.set_by_hand(&web, "/spec/instances", json!(5));
+    let reply = world.set_manually(&web, "/spec/instances", json!(5));
     assert!(matches!(
         reply,
         Reply::Done {
@@ -40,7 +40,7 @@ fn a_change_by_hand_makes_a_generation_and_is_out_of_sync_until_git_says_the_sam
 }
 
 #[test]
-fn a_number_has_the_form_that_git_gives_it_whoever_sends_it() {
+fn a_number_is_normalized_as_in_git_for_every_client() {
     let mut world = World::new();
     let web = service("web");
     world.serve(&web, spec("a", 2));
@@ -62,7 +62,7 @@ fn a_number_has_the_form_that_git_gives_it_whoever_sends_it() {
 }
 
 #[test]
-fn a_place_that_is_not_there_is_refused() {
+fn a_missing_path_is_refused() {
     let mut world = World::new();
     let web = service("web");
     world.serve(&web, spec("a", 1));
@@ -91,7 +91,7 @@ fn a_place_that_is_not_there_is_refused() {
 }
 
 #[test]
-fn what_would_be_no_task_any_more_is_refused() {
+fn an_edit_that_invalidates_the_template_is_refused() {
     let mut world = World::new();
     let web = service("web");
     world.serve(&web, spec("a", 1));
@@ -136,7 +136,7 @@ fn slashes_and_tildes_in_a_name_are_escaped() {
 }
 
 #[test]
-fn setting_what_is_there_makes_no_generation() {
+fn setting_the_current_value_makes_no_generation() {
     let mut world = World::new();
     let web = service("web");
     world.serve(&web, spec("a", 1));
@@ -145,7 +145,7 @@ fn setting_what_is_there_makes_no_generation() {
 }
 
 #[test]
-fn what_is_being_removed_cannot_be_changed() {
+fn an_object_that_is_being_removed_cannot_be_changed() {
     let mut world = World::new();
     let agent = world.agent(4, 1024);
     let web = service("web");
@@ -159,12 +159,12 @@ fn what_is_being_removed_cannot_be_changed() {
 }
 
 #[test]
-fn what_was_changed_by_hand_is_known_field_by_field_with_who_did_it() {
+fn manual_changes_are_tracked_per_field_with_their_principal() {
     let mut world = World::new();
     let web = service("web");
     world.serve(&web, spec("a", 1));
     let set_by = |world: &mut World, who: &str, path: &str, value: Value| {
-        world.as_person(who, set(&web, path, value));
+        world.apply_as_user(who, set(&web, path, value));
     };
     set_by(&mut world, "alice", "/spec/instances", json!(5));
     set_by(&mut world, "bob", "/spec/run/command", json!("b"));
@@ -187,11 +187,11 @@ fn what_was_changed_by_hand_is_known_field_by_field_with_who_did_it() {
 }
 
 #[test]
-fn git_s_next_word_settles_what_was_changed_by_hand() {
+fn the_next_commit_resolves_manual_changes() {
     let mut world = World::new();
     let web = service("web");
     world.serve(&web, spec("a", 1));
-    world.set_by_hand(&web, "/spec/instances", json!(5));
+    world.set_manually(&web, "/spec/instances", json!(5));
     assert_eq!(world.object(&web).accepted_spec().value(), spec("a", 1));
     world.commit(vec![desired(&web, spec("a", 1))], Vec::new());
     let object = world.object(&web);
@@ -240,7 +240,7 @@ fn a_field_that_would_nest_an_object_too_deep_is_refused() {
 }
 
 #[test]
-fn a_place_in_a_list_has_one_name() {
+fn a_list_index_has_one_spelling() {
     let mut world = World::new();
     let web = service("web");
     let mut listed = spec("a", 1);
@@ -257,7 +257,7 @@ fn a_place_in_a_list_has_one_name() {
 }
 
 #[test]
-fn of_very_many_fields_set_by_hand_the_newest_are_known() {
+fn only_the_newest_of_very_many_manual_fields_are_tracked() {
     let mut world = World::new();
     let web = service("web");
     let mut with_env = spec("a", 1);

@@ -12,7 +12,7 @@ fn weigh(weight: u32) -> Command {
 }
 
 #[test]
-fn a_weight_is_set_and_what_is_used_stays() {
+fn setting_a_weight_keeps_the_usage() {
     let mut world = World::new();
     let agent = world.agent(4, 1024);
     world.serve(&service("web"), spec("a", 1));
@@ -23,7 +23,7 @@ fn a_weight_is_set_and_what_is_used_stays() {
 }
 
 #[test]
-fn a_weight_of_nothing_or_too_much_is_refused() {
+fn a_zero_or_excessive_weight_is_refused() {
     let mut world = World::new();
     for weight in [0, 1_000_001] {
         assert_eq!(world.refused(weigh(weight)).code, Code::BadWeight);

@@ -207,7 +207,7 @@ fn a_slow_crash_loop_restarts_the_soak_once_it_has_ended() {
         running.started_at = Some(world.wall());
         world.report(running);
         world.wait(5 * MINUTE);
-        world.say(task, TaskState::Failed);
+        world.report_state(task, TaskState::Failed);
         world.staging_is(Health::Healthy, None);
         assert_eq!(world.soaked(), None);
     }
@@ -350,7 +350,7 @@ fn commits_with_more_changes_than_are_recorded_soak_unless_one_is_reverted() {
 fn a_manual_edit_pauses_the_soak_during_a_rollout() {
     let mut world = World::pipeline();
     accept(&mut world, STAGING, vec![running("web", "v2")]);
-    world.set_by_hand(&service("api"), "/spec/run/command", json!("repaired"));
+    world.set_manually(&service("api"), "/spec/run/command", json!("repaired"));
     world.wait(SOAK.0);
     assert_eq!(world.soaked(), None);
 }

@@ -18,7 +18,7 @@ fn part(number: u32, part: u32, objects: Vec<DesiredObject>) -> Command {
 }
 
 #[test]
-fn what_is_staged_is_seen_by_nobody() {
+fn staged_objects_are_invisible() {
     let mut world = World::new();
     world.done(part(1, 0, vec![desired(&service("web"), spec("a", 1))]));
     assert!(world.state.objects.is_empty());
@@ -52,7 +52,7 @@ fn parts_come_in_order() {
 }
 
 #[test]
-fn part_0_drops_what_lay_there() {
+fn part_0_drops_what_was_staged() {
     let mut world = World::new();
     world.done(part(1, 0, vec![desired(&service("web"), spec("a", 1))]));
     world.done(part(1, 1, vec![desired(&service("api"), spec("a", 1))]));
@@ -62,7 +62,7 @@ fn part_0_drops_what_lay_there() {
 }
 
 #[test]
-fn more_than_a_revision_may_take_away_is_refused_for_good() {
+fn too_many_prunes_are_refused_permanently() {
     let mut world = World::new();
     let keys = |count: usize| vec![service("web"); count];
     let going = |part: u32, count: usize| {

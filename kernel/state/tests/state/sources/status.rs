@@ -1,4 +1,4 @@
-//! What the kernel itself says of an object, in the status report.
+//! The status that the kernel itself reports for an object.
 
 use kelson_model::framework::FrameworkFailureCause;
 use kelson_model::object::ObjectKey;
@@ -17,7 +17,7 @@ fn standing(world: &World, key: &ObjectKey) -> Option<Standing> {
 }
 
 #[test]
-fn an_object_that_only_has_tasks_to_end_is_removed() {
+fn an_object_with_only_stopping_tasks_is_reported_as_removed() {
     let mut world = World::new();
     let agent = world.agent(4, 1024);
     world.serve(&service("web"), spec("a", 1));
@@ -28,16 +28,16 @@ fn an_object_that_only_has_tasks_to_end_is_removed() {
 }
 
 #[test]
-fn tasks_that_have_finished_are_counted_though_their_scheduler_has_done_with_them() {
+fn finished_tasks_are_counted_after_their_scheduler_forgets_them() {
     let mut world = World::new();
     let agent = world.agent(4, 1024);
     let web = service("web");
     world.serve(&web, spec("a", 3));
     let [done, forgotten, failed] = [0, 1, 2].map(|slot| world.launch(&web, slot, agent));
     for task in [done, forgotten] {
-        world.say(task, TaskState::Finished);
+        world.report_state(task, TaskState::Finished);
     }
-    world.say(failed, TaskState::Failed);
+    world.report_state(failed, TaskState::Failed);
     let forget = Op::Forget { task: forgotten };
     assert!(world.operate("default", vec![forget]).is_empty());
     let tasks = report::object_status(&world.state, &world.object(&web)).tasks;
@@ -45,7 +45,7 @@ fn tasks_that_have_finished_are_counted_though_their_scheduler_has_done_with_the
 }
 
 #[test]
-fn an_object_whose_kind_nobody_handles_is_unhandled() {
+fn an_object_whose_kind_has_no_framework_is_unhandled() {
     let mut world = World::new();
     let key = ObjectKey::new("Bird", ns("shop"), "robin");
     world.commit(vec![desired(&key, json!({}))], Vec::new());
@@ -53,7 +53,7 @@ fn an_object_whose_kind_nobody_handles_is_unhandled() {
 }
 
 #[test]
-fn a_framework_is_refused_where_somebody_has_to_do_something() {
+fn a_framework_is_reported_as_refused_if_a_user_must_act() {
     for (cause, expected) in [
         (FrameworkFailureCause::BadComponent, Some(Standing::Refused)),
         (FrameworkFailureCause::TooLarge, Some(Standing::Refused)),

@@ -31,7 +31,7 @@ fn deleted(version: u32) -> World {
     let agent = world.agent(4, 1024);
     let workload = world.serve(&service("db"), with_volumes(BOTH));
     let task = world.launch(&service("db"), 0, agent);
-    world.say(task, TaskState::Running);
+    world.report_state(task, TaskState::Running);
     let write = StateWrite {
         group: 0,
         key: format!("of/{}/kelson.volume-note/0", workload.0),
@@ -43,7 +43,7 @@ fn deleted(version: u32) -> World {
     };
     assert!(counted(world.apply(Command::CommitTurn(turn))).is_empty());
     delete(&mut world);
-    world.say(task, TaskState::Killed);
+    world.report_state(task, TaskState::Killed);
     world.state = through_snapshot(&world.state);
     world
 }

@@ -69,7 +69,7 @@ fn running_db() -> (World, TaskId) {
     let agent = world.agent(4, 1024);
     world.serve(&service("db"), with_volume(spec("a", 1), 1));
     let task = world.launch(&service("db"), 0, agent);
-    world.say(task, TaskState::Running);
+    world.report_state(task, TaskState::Running);
     (world, task)
 }
 
@@ -91,7 +91,7 @@ fn backup_changes_no_template_id_and_never_reaches_an_agent() {
         assert_eq!(*ids, [world.seen(task).template_id()]);
     }
     world.done(create);
-    world.say(task, TaskState::Failed);
+    world.report_state(task, TaskState::Failed);
     let next = world.launch(&service("db"), 0, AgentId(1));
     let order = assignment(&world.state, world.seen(next)).order;
     assert!(matches!(order, AssignedAction::Run(run) if run.template.volumes[0].backup.is_none()));

@@ -44,7 +44,7 @@ fn staging(objects: Vec<kelson_model::object::DesiredObject>) -> Command {
 }
 
 #[test]
-fn what_names_a_blob_is_refused_until_the_members_hold_it() {
+fn a_blob_reference_is_refused_until_the_members_have_the_blob() {
     let mut world = World::new();
     let service = desired(&service("web"), with_file("page"));
     let framework = desired(&birds(), json!({"digest": blob("wasm")}));
@@ -68,7 +68,7 @@ fn what_names_a_blob_is_refused_until_the_members_hold_it() {
 }
 
 #[test]
-fn a_blob_stays_while_a_row_names_it_and_for_an_hour_after_it_was_stored() {
+fn a_blob_stays_while_a_row_references_it_and_for_an_hour_after_it_was_stored() {
     let mut world = World::new();
     record(&mut world, &["staged", "first", "second", "loose"]);
     world.commit(
@@ -93,7 +93,7 @@ fn a_blob_stays_while_a_row_names_it_and_for_an_hour_after_it_was_stored() {
     let mut named = [blob("staged"), blob("first"), blob("second")];
     named.sort();
     assert_eq!(left, named.iter().collect::<Vec<_>>());
-    // What can be gone back to is gone with its object.
+    // The rollback targets are deleted with their object.
     world.commit(Vec::new(), vec![service("web")]);
     forget(&mut world, &all);
     assert_eq!(
@@ -103,7 +103,7 @@ fn a_blob_stays_while_a_row_names_it_and_for_an_hour_after_it_was_stored() {
 }
 
 #[test]
-fn so_many_blobs_are_held_and_no_more() {
+fn the_number_of_blobs_is_limited() {
     let mut world = World::new();
     let mut last = Ok(());
     let parts = 2 * MAX_BLOBS / RecordBlobs::MAX_PER_ENTRY;

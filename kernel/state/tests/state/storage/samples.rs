@@ -11,7 +11,7 @@ use kelson_state::command::{AdvanceVolumes, Command, RecordVolumes};
 use serde_json::{Value, json};
 
 use super::{backups, config};
-use crate::support::world::{World, keeper, label, service};
+use crate::support::world::{World, label, service, volume_agent};
 
 fn change(request: Value) -> Command {
     Command::ChangeVolumes(serde_json::from_value(request).unwrap())
@@ -39,7 +39,7 @@ pub(crate) fn put_rows(world: &mut World) {
     world.done(config::set("log-sink/logs", None));
     world.done(crate::sources::alerts::transition("failing", Some("Down")));
     let [agent, to] = ["source", "target"].map(|name| {
-        let mut description = keeper(4, 1024);
+        let mut description = volume_agent(4, 1024);
         description.name = name.to_owned();
         description.attributes.extend([
             Capability::TEMPLATE_V4.advertised(),

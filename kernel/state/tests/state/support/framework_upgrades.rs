@@ -30,7 +30,7 @@ pub(crate) fn seat() -> SeatId {
     }
 }
 
-/// Commits a version of the framework, and gives what would put it in force.
+/// Commits a version of the framework, and returns the command that activates it.
 pub(crate) fn commit(world: &mut World, version: &str) -> InstallFramework {
     let blobs = vec![(component(version), 1)];
     world.done(Command::RecordBlobs(RecordBlobs { blobs }));
@@ -74,8 +74,8 @@ pub(crate) fn turn(world: &mut World, ops: Vec<Op>, pairs: &[(&str, &str)]) -> R
     }))
 }
 
-/// Has version 1 keep a pair and start two tasks, and version 2 take over, whose dry run has ended
-/// so many.
+/// Has version 1 store a pair and start two tasks, and then upgrades to version 2, whose dry run
+/// stopped this many.
 pub(crate) fn begin_probation(world: &mut World, ends: u32) -> [TaskId; 2] {
     let agent = world.agent(4, 1024);
     let first = commit(world, "1");

@@ -7,7 +7,7 @@ use serde_json::json;
 
 use crate::support::world::{World, alone, counted, desired, install, kind, launch, ns, spec};
 
-/// A framework from git, of namespace `shop`, that brings one kind.
+/// A framework from git, in namespace `shop`, that defines one kind.
 pub(crate) fn from_git(name: &str, brings: &str) -> InstallFramework {
     let mut install = install(name);
     install.key = ObjectKey::new("Framework", ns("shop"), name);
@@ -28,7 +28,7 @@ pub(crate) fn world_with(frameworks: &[&InstallFramework]) -> World {
     world
 }
 
-pub(crate) fn put_in_force(world: &mut World, install: &InstallFramework) {
+pub(crate) fn activate_framework(world: &mut World, install: &InstallFramework) {
     world.upload(&install.component);
     world.done(Command::InstallFramework(Box::new(install.clone())));
 }
@@ -47,11 +47,11 @@ pub(crate) fn launched(
     world.state.last_task
 }
 
-/// A framework that left git while a task of its kind lives; and that task.
+/// A framework that was removed from git while a task of its kind is live, and that task.
 pub(crate) fn leaving() -> (World, InstallFramework, kelson_model::id::TaskId) {
     let birds = from_git("birds", "Flock");
     let mut world = world_with(&[&birds]);
-    put_in_force(&mut world, &birds);
+    activate_framework(&mut world, &birds);
     let agent = world.agent(8, 1024);
     world.serve(&flock(), spec("a", 1));
     let (workload, seat) = (world.workload(&flock()), world.state.seat_of(&flock()));

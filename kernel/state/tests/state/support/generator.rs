@@ -1,5 +1,5 @@
-//! Random entries at the current cluster version: steps that are made into commands against the
-//! state at hand, legal ones and illegal ones.
+//! Random entries at the current cluster version: steps that become valid or invalid commands,
+//! depending on the state.
 
 mod commands;
 mod draw;
@@ -19,7 +19,7 @@ use self::commands::generate;
 use self::parts::{a_node, framework_of, key, some_spec};
 use crate::support::world::{SOURCE, component, desired, revision};
 
-/// What is drawn: a kind of command and numbers that pick its parts from what there is.
+/// A random step: a kind of command, and numbers that select its parts from the state.
 #[derive(Debug, Clone)]
 pub(crate) struct Step {
     /// Selects the command, by the weights of the generators.
@@ -28,7 +28,7 @@ pub(crate) struct Step {
     ops: Vec<(u8, u8, u16, u16)>,
     /// Milliseconds since the step before.
     wait: u16,
-    /// The client that asks, if any.
+    /// The requesting client, if any.
     client: Option<u8>,
 }
 
@@ -53,7 +53,7 @@ pub(crate) fn steps(most: usize) -> impl Strategy<Value = Vec<Step>> {
     prop::collection::vec(step, most / 2..most)
 }
 
-/// One entry that was applied, with the states around it.
+/// One applied entry, with the states before and after it.
 pub(crate) struct Applied {
     pub(crate) before: State,
     pub(crate) entry: Entry,

@@ -48,7 +48,7 @@ impl World {
         &self.state.sources[name]
     }
 
-    /// Applies a new commit in staging, which is healthy at once.
+    /// Applies a new commit in staging, which is healthy immediately.
     pub(crate) fn release(&mut self, objects: Vec<DesiredObject>) -> Revision {
         accept(self, STAGING, objects);
         self.staging_is(Health::Healthy, None);

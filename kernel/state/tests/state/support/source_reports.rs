@@ -44,7 +44,7 @@ pub(crate) fn held_for(reason: HoldReason, observed: Option<Revision>) -> Source
     }
 }
 
-/// Declares a Source; gives the key of that.
+/// Declares a Source, and returns its key.
 pub(crate) fn declare(world: &mut World, name: &str, spec: Value) -> ObjectKey {
     let key = ObjectKey::new(declared::SOURCE, ns("default"), name);
     world.commit(vec![desired(&key, spec)], Vec::new());

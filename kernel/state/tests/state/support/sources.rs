@@ -13,7 +13,7 @@ pub(crate) fn declaring(kind: &str, name: &str, spec: Value) -> DesiredObject {
     desired(&ObjectKey::new(kind, ns("default"), name), spec)
 }
 
-/// A cluster in which `shop` is declared so.
+/// A cluster in which `shop` is declared with this specification.
 pub(crate) fn with_shop(spec: Value) -> World {
     shop_in(World::new(), spec)
 }

@@ -97,7 +97,7 @@ pub(crate) fn install(version: &str) -> InstallFramework {
     }
 }
 
-/// A task of this many thousandths of a cpu and this many MiB, with what it runs.
+/// A task template with this many millicpus and MiB, and its command.
 pub(crate) fn template(command: &str, milli: u64, mebibytes: u64) -> Value {
     json!({
         "run": {"command": command},
@@ -141,7 +141,7 @@ pub(crate) fn desired(key: &ObjectKey, spec: Value) -> DesiredObject {
     }
 }
 
-pub(crate) fn machine(cpus: u64, mebibytes: u64) -> AgentDescription {
+pub(crate) fn node_description(cpus: u64, mebibytes: u64) -> AgentDescription {
     AgentDescription {
         name: "machine".to_owned(),
         address: "127.0.0.1".to_owned(),
@@ -161,11 +161,11 @@ pub(crate) fn machine(cpus: u64, mebibytes: u64) -> AgentDescription {
     }
 }
 
-/// The same, of an agent that knows volumes.
-pub(crate) fn keeper(cpus: u64, mebibytes: u64) -> AgentDescription {
+/// The same, for an agent that supports volumes.
+pub(crate) fn volume_agent(cpus: u64, mebibytes: u64) -> AgentDescription {
     AgentDescription {
         attributes: [(VOLUMES_ATTRIBUTE.to_owned(), "link".to_owned())].into(),
-        ..machine(cpus, mebibytes)
+        ..node_description(cpus, mebibytes)
     }
 }
 
@@ -189,7 +189,7 @@ pub(crate) fn status(task: TaskId, sequence: u64, state: TaskState) -> TaskStatu
     }
 }
 
-/// The state as a member has it that read it from a snapshot.
+/// The state after a round trip through a snapshot.
 pub(crate) fn through_snapshot(state: &State) -> State {
     let mut read = SnapshotDecoder::default();
     for chunk in chunks(state) {
@@ -198,8 +198,8 @@ pub(crate) fn through_snapshot(state: &State) -> State {
     read.finish().unwrap()
 }
 
-/// Whether nothing but index and time differs, neither in what is stored nor in what watchers are
-/// told.
+/// Whether only the index and time differ, both in the records and in what watchers
+/// receive.
 pub(crate) fn is_unchanged(before: &State, after: &State) -> bool {
     let mut levelled = Records::clone(after);
     levelled.index = before.index;
@@ -242,7 +242,7 @@ pub(crate) fn demand(key: u64, workload: WorkloadId, generation: u64, count: u32
     }
 }
 
-/// What is written on a volume of the Service `db`.
+/// The label of a volume of the Service `db`.
 pub(crate) fn label(id: u64, slot: u32) -> VolumeLabel {
     VolumeLabel {
         id: VolumeId(id),
@@ -259,7 +259,7 @@ pub(crate) fn secret_of(token: TokenId) -> Digest {
     Digest::of(token.to_string().as_bytes())
 }
 
-/// The refusal of a reply that must be one.
+/// The refusal in a reply, which must be one.
 pub(crate) fn refused(reply: Reply) -> Refusal {
     match reply {
         Reply::Refused(refusal) => refusal,
@@ -267,8 +267,8 @@ pub(crate) fn refused(reply: Reply) -> Refusal {
     }
 }
 
-/// Why a session is over that must be.
-pub(crate) fn session_over(reply: Reply) -> SessionEnd {
+/// Why a session has ended. The reply must report that it has.
+pub(crate) fn session_end(reply: Reply) -> SessionEnd {
     match reply {
         Reply::SessionOver { end, refusal } => {
             assert_eq!(refusal.code, Code::AgentRefused);
@@ -278,7 +278,7 @@ pub(crate) fn session_over(reply: Reply) -> SessionEnd {
     }
 }
 
-/// What was refused of a turn that must count.
+/// The refusals of a turn that must have been committed.
 pub(crate) fn counted(reply: Reply) -> Vec<RefusalRow> {
     match reply {
         Reply::Counted { refusals, .. } => refusals,
@@ -369,13 +369,13 @@ impl World {
         self.apply_entry(&entry)
     }
 
-    /// Applies what must be done.
+    /// Applies a command that must succeed.
     pub(crate) fn done(&mut self, command: Command) {
         let reply = self.apply(command);
         assert!(matches!(reply, Reply::Done { .. }), "{reply:?}");
     }
 
-    /// Applies what must be refused; checks that it changes nothing.
+    /// Applies a command that must be refused, and checks that it changes nothing.
     pub(crate) fn refused(&mut self, command: Command) -> Refusal {
         let before = self.state.clone();
         let refusal = refused(self.apply(command));
@@ -392,7 +392,7 @@ impl World {
 
     /// Attaches a new agent of this many cpus and MiB.
     pub(crate) fn agent(&mut self, cpus: u64, mebibytes: u64) -> AgentId {
-        self.attach(keeper(cpus, mebibytes))
+        self.attach(volume_agent(cpus, mebibytes))
     }
 
     pub(crate) fn attach(&mut self, description: AgentDescription) -> AgentId {
@@ -500,22 +500,22 @@ impl World {
         self.workload(key)
     }
 
-    pub(crate) fn set_by_hand(&mut self, key: &ObjectKey, path: &str, value: Value) -> Reply {
+    pub(crate) fn set_manually(&mut self, key: &ObjectKey, path: &str, value: Value) -> Reply {
         let command = Command::SetField(SetField {
             object: key.clone(),
             path: path.to_owned(),
             value,
         });
-        self.as_person("alice", command)
+        self.apply_as_user("alice", command)
     }
 
-    /// Applies what a person asks for.
-    pub(crate) fn as_person(&mut self, name: &str, command: Command) -> Reply {
+    /// Applies a user's command.
+    pub(crate) fn apply_as_user(&mut self, name: &str, command: Command) -> Reply {
         let entry = self.entry(Principal::new(name, "cli"), command);
         self.apply_entry(&entry)
     }
 
-    /// The next turn of a seat; it wants nothing yet, and has seen nothing.
+    /// The next turn of a seat, without demand and with its cursor at the start.
     pub(crate) fn turn(&self, seat: &SeatId) -> CommitTurn {
         CommitTurn {
             seat: seat.clone(),
@@ -540,7 +540,7 @@ impl World {
         }
     }
 
-    /// Has the scheduler of a seat want to choose among so many agents for its first demand.
+    /// Has a seat's scheduler request this many choices of agents for its first demand.
     pub(crate) fn choose(&mut self, seat: &SeatId, choices: u32) {
         let held = self.state.seats[seat].demand[0].clone();
         let turn = CommitTurn {
@@ -574,8 +574,8 @@ impl World {
         assert!(refusals.is_empty(), "{refusals:?}");
     }
 
-    /// What an agent says next of a task.
-    pub(crate) fn say(&mut self, task: TaskId, state: TaskState) {
+    /// An agent's next status of a task.
+    pub(crate) fn report_state(&mut self, task: TaskId, state: TaskState) {
         let sequence = self.task(task).sequence + 1;
         self.report(status(task, sequence, state));
     }
@@ -590,7 +590,7 @@ impl World {
         }));
     }
 
-    /// How many tasks of a namespace have not ended.
+    /// The number of live tasks in a namespace.
     pub(crate) fn live_in(&self, namespace: &str) -> usize {
         self.state
             .tasks

@@ -11,7 +11,7 @@ use kelson_state::command::{Command, RecordStatuses, RegisterAgent};
 use serde_json::json;
 
 use crate::support::world::{
-    World, install, is_unchanged, service, session_over, spec, status, through_snapshot, with_ports,
+    World, install, is_unchanged, service, session_end, spec, status, through_snapshot, with_ports,
 };
 
 fn with_task() -> (World, TaskId) {
@@ -23,12 +23,12 @@ fn with_task() -> (World, TaskId) {
 }
 
 fn fail(world: &mut World, task: TaskId) {
-    world.say(task, TaskState::Running);
-    world.say(task, TaskState::Failed);
+    world.report_state(task, TaskState::Running);
+    world.report_state(task, TaskState::Failed);
 }
 
 #[test]
-fn a_status_counts_once_and_an_older_one_not_at_all() {
+fn a_status_is_applied_once_and_an_older_one_never() {
     let (mut world, task) = with_task();
     world.report(status(task, 3, TaskState::Running));
     let before = world.state.clone();
@@ -39,23 +39,23 @@ fn a_status_counts_once_and_an_older_one_not_at_all() {
 }
 
 #[test]
-fn a_task_that_was_healthy_for_longer_than_the_cluster_had_time_is_healthy_since_some_time() {
+fn a_task_healthy_for_longer_than_cluster_time_has_a_nonzero_healthy_since() {
     let (mut world, task) = with_task();
     let mut healthy = status(task, 1, TaskState::Running);
     healthy.health = CheckState::Healthy;
     healthy.healthy_for = u64::MAX;
     world.report(healthy);
-    // To schedulers the time 0 is none.
+    // Schedulers read the time 0 as absent.
     assert_eq!(world.task(task).healthy_since.map(|since| since.0), Some(1));
 }
 
 #[test]
 fn terminal_is_terminal() {
     let (mut world, task) = with_task();
-    world.say(task, TaskState::Finished);
+    world.report_state(task, TaskState::Finished);
     let before = world.state.clone();
-    world.say(task, TaskState::Running);
-    world.say(task, TaskState::Failed);
+    world.report_state(task, TaskState::Running);
+    world.report_state(task, TaskState::Failed);
     assert!(is_unchanged(&before, &world.state));
 }
 
@@ -63,7 +63,7 @@ fn terminal_is_terminal() {
 fn statuses_of_another_incarnation_are_refused() {
     let (mut world, task) = with_task();
     for incarnation in [0, 2] {
-        let over = session_over(world.apply(Command::RecordStatuses(RecordStatuses {
+        let over = session_end(world.apply(Command::RecordStatuses(RecordStatuses {
             agent: world.task(task).agent,
             incarnation,
             statuses: vec![status(task, 1, TaskState::Running)],
@@ -73,7 +73,7 @@ fn statuses_of_another_incarnation_are_refused() {
 }
 
 #[test]
-fn an_agent_cannot_speak_of_the_task_of_another() {
+fn an_agent_cannot_report_the_task_of_another() {
     let (mut world, task) = with_task();
     let other = world.agent(4, 1024);
     let before = world.state.clone();
@@ -89,7 +89,7 @@ fn an_agent_cannot_speak_of_the_task_of_another() {
 }
 
 #[test]
-fn health_is_counted_from_when_the_agent_says_it_began() {
+fn health_is_counted_from_the_start_that_the_agent_reports() {
     let (mut world, task) = with_task();
     world.wait(10_000);
     let mut healthy = status(task, 1, TaskState::Running);
@@ -98,7 +98,7 @@ fn health_is_counted_from_when_the_agent_says_it_began() {
     let since = world.task(task).healthy_since.unwrap();
     assert_eq!(since.0 + 4000, world.now.0);
     world.wait(5000);
-    world.say(task, TaskState::Running);
+    world.report_state(task, TaskState::Running);
     assert_eq!(world.task(task).healthy_since, Some(since));
     let mut unhealthy = status(task, 3, TaskState::Running);
     unhealthy.health = CheckState::Unhealthy;
@@ -107,11 +107,11 @@ fn health_is_counted_from_when_the_agent_says_it_began() {
 }
 
 #[test]
-fn what_a_task_held_is_given_back_once_when_it_ends() {
+fn a_tasks_resources_are_released_once_when_it_terminates() {
     let (mut world, task) = with_task();
     let agent = world.task(task).agent;
     let before = world.the_agent(agent).capacity_version;
-    world.say(task, TaskState::Failed);
+    world.report_state(task, TaskState::Failed);
     let after = world.the_agent(agent);
     assert_eq!(after.used.cpus.0, 0);
     assert!(after.capacity_version > before);
@@ -125,15 +125,15 @@ fn what_a_task_held_is_given_back_once_when_it_ends() {
 }
 
 #[test]
-fn attempts_grow_with_each_failure_and_begin_again_after_a_steady_task() {
+fn attempts_grow_with_each_failure_and_reset_after_a_stable_task() {
     let (mut world, first) = with_task();
     let agent = world.task(first).agent;
     fail(&mut world, first);
     let second = world.launch(&service("web"), 0, agent);
     assert_eq!(world.task(second).attempts, 2);
-    world.say(second, TaskState::Running);
+    world.report_state(second, TaskState::Running);
     world.wait(60_000);
-    world.say(second, TaskState::Failed);
+    world.report_state(second, TaskState::Failed);
     let third = world.launch(&service("web"), 0, agent);
     assert_eq!(world.task(third).attempts, 1);
     fail(&mut world, third);
@@ -142,7 +142,7 @@ fn attempts_grow_with_each_failure_and_begin_again_after_a_steady_task() {
 }
 
 #[test]
-fn a_task_that_was_asked_to_end_is_no_failed_attempt_unless_it_was_unhealthy() {
+fn a_stopped_task_is_no_failed_attempt_unless_it_was_unhealthy() {
     for (reason, attempts) in [
         (StopReason::ScaledDown, 1),
         (StopReason::Replaced, 1),
@@ -151,14 +151,14 @@ fn a_task_that_was_asked_to_end_is_no_failed_attempt_unless_it_was_unhealthy() {
         let (mut world, task) = with_task();
         let agent = world.task(task).agent;
         world.kill(task, reason);
-        world.say(task, TaskState::Killed);
+        world.report_state(task, TaskState::Killed);
         let next = world.launch(&service("web"), 0, agent);
         assert_eq!(world.task(next).attempts, attempts, "{reason:?}");
     }
 }
 
 #[test]
-fn a_death_by_a_strange_signal_is_somebodys_hand() {
+fn an_exit_by_an_external_signal_is_a_manual_stop() {
     for (by_agent, oom, is_by_hand) in [
         (false, false, true),
         (true, false, false),
@@ -178,13 +178,13 @@ fn a_death_by_a_strange_signal_is_somebodys_hand() {
 }
 
 #[test]
-fn the_tasks_of_a_slot_matter_to_drift_once_somebody_has_ended_one() {
+fn the_tasks_of_a_slot_matter_to_drift_once_one_was_stopped_manually() {
     let (mut world, old) = with_task();
     let agent = world.task(old).agent;
     // It takes over while the old one still runs.
     let new = world.launch(&service("web"), 0, agent);
     let elsewhere = world.launch(&service("web"), 1, agent);
-    world.say(elsewhere, TaskState::Failed);
+    world.report_state(elsewhere, TaskState::Failed);
     let workload = world.workload(&service("web"));
     let matter = |world: &World, slot: u32| -> Vec<TaskId> {
         let tasks = world.state.tasks_of_manually_stopped_slot(workload, slot);
@@ -202,7 +202,7 @@ fn the_tasks_of_a_slot_matter_to_drift_once_somebody_has_ended_one() {
 }
 
 #[test]
-fn a_signal_from_outside_does_not_begin_the_count_of_attempts_again() {
+fn an_external_signal_does_not_reset_the_attempts() {
     let (mut world, task) = with_task();
     let agent = world.task(task).agent;
     let killed_from_outside = |world: &mut World, task| {
@@ -220,32 +220,32 @@ fn a_signal_from_outside_does_not_begin_the_count_of_attempts_again() {
     let third = world.launch(&service("web"), 0, agent);
     assert_eq!(world.task(third).attempts, 3);
     world.done(Command::StopTask(StopTask { task: third }));
-    world.say(third, TaskState::Killed);
+    world.report_state(third, TaskState::Killed);
     let asked_for = world.launch(&service("web"), 0, agent);
     assert_eq!(world.task(asked_for).attempts, 1);
 }
 
 #[test]
-fn an_end_is_told_to_watchers_and_to_the_agent_under_a_new_assignment() {
+fn a_termination_reaches_watchers_and_the_agent_under_a_new_assignment() {
     let (mut world, task) = with_task();
     let before = world.state.index;
-    world.say(task, TaskState::Failed);
+    world.report_state(task, TaskState::Failed);
     assert_eq!(world.task(task).assignment, 2);
     let changed: Vec<_> = world.state.changed_since(before).unwrap();
     assert!(changed.contains(&RowKey::Task(task)));
 }
 
 #[test]
-fn a_task_on_an_unreachable_agent_still_ends_when_its_agent_says_so() {
+fn a_task_on_an_unreachable_agent_still_terminates_when_its_agent_reports_it() {
     let (mut world, task) = with_task();
     let agent = world.task(task).agent;
     world.set_agent(agent, AgentState::Unreachable);
-    world.say(task, TaskState::Finished);
+    world.report_state(task, TaskState::Finished);
     assert_eq!(world.task(task).state, TaskState::Finished);
 }
 
 #[test]
-fn a_cluster_of_an_older_version_is_told_no_cause_that_it_does_not_know() {
+fn an_older_cluster_version_receives_no_unsupported_exit_cause() {
     let mut refused = status(TaskId(1), 1, TaskState::Failed);
     refused.exit = Some(Exit {
         cause: Some(ExitCause::MachineUnfit),
@@ -262,7 +262,7 @@ fn a_cluster_of_an_older_version_is_told_no_cause_that_it_does_not_know() {
 }
 
 #[test]
-fn a_port_that_the_machine_uses_is_not_given_again_for_a_while() {
+fn a_port_in_use_on_the_node_is_not_allocated_for_a_while() {
     let mut world = World::new();
     let agent = world.agent(4, 1024);
     let ported = with_ports(spec("a", 1), json!([{"name": "http"}]));
@@ -273,7 +273,7 @@ fn a_port_that_the_machine_uses_is_not_given_again_for_a_while() {
     let mut refused = status(first, 1, TaskState::Failed);
     refused.exit = Some(Exit {
         cause: Some(ExitCause::PortsTaken),
-        // One of another range is no business of ours.
+        // A port outside the agent's range is ignored.
         taken_ports: vec![port, port + 1, 1],
         ..Exit::default()
     });
@@ -281,9 +281,9 @@ fn a_port_that_the_machine_uses_is_not_given_again_for_a_while() {
     assert_eq!(world.the_agent(agent).taken_ports.len(), 2);
     let second = world.launch(&service("web"), 0, agent);
     assert_eq!(port_of(&world, second), port + 2);
-    world.say(second, TaskState::Failed);
+    world.report_state(second, TaskState::Failed);
     world.wait(600_001);
-    // All are in use, or believed to be: a port that was taken is tried again rather than nothing.
+    // All are in use or reported as taken, so a taken port is retried.
     let known = world.the_agent(agent);
     let mut narrow = AgentDescription::clone(&known.description);
     (narrow.ports.first, narrow.ports.last) = (port, port);
@@ -305,7 +305,7 @@ fn with_restartable_task() -> (World, TaskId) {
         kind.schema = json!({"x-kelson-restart-in-place": true});
     }
     world.done(Command::InstallFramework(Box::new(restarting)));
-    world.say(task, TaskState::Running);
+    world.report_state(task, TaskState::Running);
     (world, task)
 }
 

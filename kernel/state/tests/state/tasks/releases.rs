@@ -67,7 +67,7 @@ fn request(world: &World, to: UndoTarget) -> UndoRollout {
 }
 
 fn undo(world: &mut World, to: UndoTarget) {
-    let reply = world.as_person("alice", Command::UndoRollout(request(world, to)));
+    let reply = world.apply_as_user("alice", Command::UndoRollout(request(world, to)));
     assert!(matches!(reply, Reply::Done { .. }), "{reply:?}");
 }
 
@@ -116,7 +116,7 @@ fn an_undo_keeps_a_manual_count_as_drift() {
     let mut world = World::new();
     deploy(&mut world, "good", 2, "a");
     deploy(&mut world, "bad", 2, "a");
-    world.set_by_hand(&web(), "/spec/instances", json!(9));
+    world.set_manually(&web(), "/spec/instances", json!(9));
     undo(&mut world, UndoTarget::Previous);
     assert_eq!(running(&world), version("good", 9, "a"));
     commit(&mut world, "bad", 2, "a");
@@ -152,7 +152,7 @@ fn a_manual_count_retries_no_failed_release() {
     deploy(&mut world, "good", 2, "a");
     commit(&mut world, "bad", 2, "a");
     settle(&mut world, false);
-    world.set_by_hand(&web(), "/spec/instances", json!(9));
+    world.set_manually(&web(), "/spec/instances", json!(9));
     assert_eq!(world.object(&web()).release(), 1);
     commit(&mut world, "bad", 2, "a");
     assert_eq!(world.object(&web()).release(), 1);

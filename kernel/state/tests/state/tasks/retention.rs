@@ -25,7 +25,7 @@ fn run(world: &mut World, agent: AgentId, run: u64, slot: u32, end: TaskState) -
     }
     assert!(world.operate("default", vec![op]).is_empty());
     let task = world.state.last_task;
-    world.say(task, end);
+    world.report_state(task, end);
     let forget = Op::Forget { task };
     assert!(world.operate("default", vec![forget]).is_empty());
     task

@@ -203,7 +203,7 @@ fn an_undo_keeps_the_policy_until_git_removes_it() {
 #[test]
 fn an_edit_may_change_the_bounds_but_not_the_count() {
     let (mut world, _) = scaled();
-    let mut set = |path, value: u32| world.set_by_hand(&service("web"), path, value.into());
+    let mut set = |path, value: u32| world.set_manually(&service("web"), path, value.into());
     assert!(
         refused(set("/spec/instances", 3))
             .message

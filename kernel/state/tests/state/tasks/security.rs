@@ -16,12 +16,13 @@ use serde_json::{Value, json};
 
 use crate::support::sources::{SHOP, accept, declaring};
 use crate::support::world::{
-    World, desired, install, launch, machine, ns, service, service_in, spec, status,
+    World, desired, install, launch, node_description, ns, service, service_in, spec, status,
     through_snapshot,
 };
 
 fn world(version: u32) -> (World, AgentId) {
-    let (mut world, mut framework, mut node) = (World::at(version), install("2"), machine(4, 1024));
+    let (mut world, mut framework, mut node) =
+        (World::at(version), install("2"), node_description(4, 1024));
     framework.description.kinds[0].schema = json!({"$ref": "urn:kelson:template"});
     world.done(Command::InstallFramework(Box::new(framework)));
     node.attributes

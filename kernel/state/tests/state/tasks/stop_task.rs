@@ -9,7 +9,7 @@ use kelson_state::command::Command;
 use crate::support::world::{World, is_unchanged, service, spec};
 
 #[test]
-fn a_stop_by_hand_names_who_asked_and_reaches_the_agent_as_a_newer_order() {
+fn a_manual_stop_names_its_principal_and_reaches_the_agent_as_a_newer_order() {
     let mut world = World::new();
     let agent = world.agent(4, 1024);
     world.serve(&service("web"), spec("a", 1));
@@ -33,12 +33,12 @@ fn a_stop_by_hand_names_who_asked_and_reaches_the_agent_as_a_newer_order() {
 }
 
 #[test]
-fn a_task_that_is_unknown_or_has_ended_is_not_stopped() {
+fn an_unknown_or_terminated_task_is_not_stopped() {
     let mut world = World::new();
     let agent = world.agent(4, 1024);
     world.serve(&service("web"), spec("a", 1));
     let task = world.launch(&service("web"), 0, agent);
-    world.say(task, TaskState::Finished);
+    world.report_state(task, TaskState::Finished);
     for task in [task, TaskId(99)] {
         let refusal = world.refused(Command::StopTask(StopTask { task }));
         assert_eq!(refusal.code, Code::NoSuchTask);

@@ -116,7 +116,7 @@ fn routine_events_evict_no_failure_and_nothing_of_other_workloads_or_nodes() {
     );
     for _ in 0..Event::MAX_RETAINED / 2 {
         let task = world.launch(&keys[1], 0, agent);
-        world.say(task, TaskState::Finished);
+        world.report_state(task, TaskState::Finished);
     }
     assert_eq!(events(&world, &keys[0]), before);
     assert!(
@@ -162,14 +162,14 @@ fn replacements_after_crashes_are_counted_however_long_tasks_were_healthy() {
             ),
             (0, count)
         );
-        world.say(task, TaskState::Running);
+        world.report_state(task, TaskState::Running);
         world.wait(65_000);
         run_out_of_memory(&mut world, task);
     }
     let crashed = world.state.last_task;
     let stopped = world.launch(&key, 0, agent);
     world.kill(stopped, StopReason::Replaced);
-    world.say(stopped, TaskState::Killed);
+    world.report_state(stopped, TaskState::Killed);
     let task = world.launch(&key, 0, agent);
     let (state, object) = (through_snapshot(&world.state), world.object(&key));
     assert_eq!(
@@ -200,7 +200,7 @@ fn an_undo_outlasts_the_same_manifest_and_drift_correction_but_not_a_change() {
     let active = |world: &World| (world.object(&key).spec.value(), world.object(&key).sync());
     world.serve(&key, spec("bad", 1));
     assert_eq!(active(&world), (spec("good", 1), Sync::OutOfSync));
-    world.set_by_hand(&key, "/spec/instances", json!(5));
+    world.set_manually(&key, "/spec/instances", json!(5));
     world.serve(&key, spec("bad", 1));
     assert_eq!(active(&world), (spec("good", 1), Sync::OutOfSync));
     world.serve(&key, spec("fixed", 1));
@@ -215,7 +215,7 @@ fn each_undo_goes_further_back_and_skips_edits_and_failed_versions() {
     world.serve(&key, spec("never healthy", 1));
     deploy(&mut world, "v3");
     for count in 2..20 {
-        world.set_by_hand(&key, "/spec/instances", json!(count));
+        world.set_manually(&key, "/spec/instances", json!(count));
     }
     deploy(&mut world, "v3");
     for expected in [Some("v2"), Some("v1"), None] {
@@ -224,7 +224,7 @@ fn each_undo_goes_further_back_and_skips_edits_and_failed_versions() {
 }
 
 #[test]
-fn a_pin_makes_a_proven_version_good_at_once_and_an_unproven_one_not() {
+fn a_pin_makes_a_proven_version_good_immediately_and_an_unproven_one_not() {
     for (command, good) in [("v1", 4), ("canary", 3)] {
         let (mut world, key) = (World::new(), service("web"));
         deploy(&mut world, "v1");

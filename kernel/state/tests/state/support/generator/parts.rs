@@ -16,11 +16,11 @@ use serde_json::{Value, json};
 
 use super::Step;
 use crate::support::world::{
-    component, demand, desired, install, keeper, kind, ns, seat, spec, status, with_ports,
+    component, demand, desired, install, kind, ns, seat, spec, status, volume_agent, with_ports,
     with_volume,
 };
 
-/// One of these; `None` where there is none.
+/// One of these; `None` if there is none.
 pub(super) fn choose<T: Clone>(items: impl Iterator<Item = T>, pick: u16) -> Option<T> {
     let items: Vec<T> = items.collect();
     let place = usize::from(pick).checked_rem(items.len())?;
@@ -103,7 +103,7 @@ pub(super) fn framework_of(pick: u16) -> InstallFramework {
             });
             services
         }
-        // Two that bring one kind: the second waits until the first goes.
+        // Two define one kind: the second waits until the first is removed.
         _ => {
             let name = ["mine", "yours"][usize::from(pick % 2)];
             let mut flocks = install(["m", "n"][usize::from(pick / 4 % 2)]);
@@ -120,18 +120,18 @@ fn an_op(
     seat: &SeatId,
     (kind, group, first, second): (u8, u8, u16, u16),
 ) -> Operation {
-    // Mostly its own, on an agent that is there.
-    let is_strange = first % 11 == 0;
+    // Mostly its own, on an agent that exists.
+    let is_unusual = first % 11 == 0;
     let own = state
         .workloads
         .iter()
-        .filter(|(_, key)| is_strange || key.namespace == seat.namespace);
+        .filter(|(_, key)| is_unusual || key.namespace == seat.namespace);
     let workload =
         choose(own.map(|(id, _)| *id), first).unwrap_or_else(|| a_workload(state, first));
     let own = state
         .tasks
         .iter()
-        .filter(|task| is_strange || task.seat() == seat);
+        .filter(|task| is_unusual || task.seat() == seat);
     let task = choose(own.map(|task| task.id()), second).unwrap_or_else(|| a_task(state, second));
     let newest = state
         .object_of(workload)
@@ -145,7 +145,7 @@ fn an_op(
             slot: u32::from(second % 4),
             agent: an_agent(state, second / 4),
             environment: BTreeMap::new(),
-            // Some take less than their template asks for, and some would take more.
+            // Some use less than their template requests, and some ask for more.
             resources: match second % 5 {
                 0 => [("cpus".to_owned(), u64::from(first % 1500))].into(),
                 _ => BTreeMap::new(),
@@ -184,7 +184,7 @@ pub(super) fn a_turn(state: &State, step: &Step) -> CommitTurn {
     let [first, second, third, _] = step.pick;
     let id: SeatId = choose(state.seats.keys().cloned(), first).unwrap_or_else(|| seat("a"));
     let next = state.seats.get(&id).map_or(1, |seat| seat.turn_no + 1);
-    let in_force = state
+    let active_framework = state
         .frameworks
         .get(&id.framework)
         .and_then(|framework| framework.component.clone());
@@ -193,7 +193,7 @@ pub(super) fn a_turn(state: &State, step: &Step) -> CommitTurn {
     CommitTurn {
         seat: id,
         turn_no: next + u64::from(second % 13 == 0),
-        component: in_force
+        component: active_framework
             .filter(|_| second % 11 != 0)
             .unwrap_or_else(|| component("unknown")),
         cursor: state.index,
@@ -275,7 +275,7 @@ pub(super) fn a_status(state: &State, step: &Step) -> RecordStatuses {
 
 /// A node that has every capability.
 pub(super) fn a_node(number: u16, cpus: u64) -> AgentDescription {
-    let mut node = keeper(cpus, 1024);
+    let mut node = volume_agent(cpus, 1024);
     node.name = format!("node{number}");
     node.address = format!("192.0.2.{}", number + 1);
     node.attributes
@@ -286,7 +286,7 @@ pub(super) fn a_node(number: u16, cpus: u64) -> AgentDescription {
 /// The objects that a commit writes, and those that it prunes.
 pub(super) fn a_commit(state: &State, step: &Step) -> (Vec<DesiredObject>, Vec<ObjectKey>) {
     if step.pick[3].is_multiple_of(6) {
-        // The framework from git comes and goes with its object.
+        // The framework from git is installed and removed with its object.
         let mine = framework_of(2).key;
         return match state.objects.contains_key(&mine) {
             true => (Vec::new(), vec![mine]),
