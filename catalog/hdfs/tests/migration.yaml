@@ -21,10 +21,8 @@ spec:
   steps:
     - start: [keep_writing]
     - shell: until [ -e "$SCRATCH/writing" ]; do sleep 1; done
-    - shell: >-
-        cd "$(git rev-parse --show-toplevel)" &&
-        kelson package upgrade "$KELSON_PACKAGE_NAME" --catalog catalog 2>&1 | grep "would migrate"
-    - profile: production
+    - upgrade: {}
     - check: [racks, /zone-1, /zone-2, /zone-3]
+    - profile: production
     - shell: touch "$SCRATCH/stop"
     - finish: {}

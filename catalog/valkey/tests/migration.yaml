@@ -10,9 +10,7 @@ spec:
   timeout: 15m
   steps:
     - check: [write, first]
-    - shell: >-
-        cd "$(git rev-parse --show-toplevel)" &&
-        kelson package upgrade "$KELSON_PACKAGE_NAME" --catalog catalog 2>&1 | grep "would migrate"
+    - upgrade: {maxMemory: 500Mi}
     - start: [count]
     - shell: &promote >-
         kelson framework call stateful promote "{\"name\": \"$KELSON_PACKAGE_NAME\", \"member\": \"valkey-1\"}"
