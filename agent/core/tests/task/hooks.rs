@@ -10,7 +10,7 @@ use kelson_model::restart::RestartPolicy;
 use kelson_model::task::{CheckState, TaskState};
 use kelson_model::time::WallTime;
 
-use crate::{exited, noted, reported_status, running, settings};
+use crate::{exited, noted, running, sent, settings};
 
 fn hooked() -> TaskSettings {
     TaskSettings {
@@ -41,13 +41,13 @@ fn post_start_gates_readiness_and_is_repeated_only_if_interrupted() {
         BootTime(3),
         Input::HookEnded(PostStart, Err("no".to_owned())),
     );
-    let status = reported_status(&failed).unwrap();
+    let status = sent(&failed).unwrap();
     assert_eq!(
         (status.health, &*status.message),
         (CheckState::Unhealthy, "postStart: no")
     );
     let done = task.apply(BootTime(3), Input::HookEnded(PostStart, Ok(())));
-    assert!(reported_status(&done).unwrap().ready && resumed_hook(noted(&done)).is_none());
+    assert!(sent(&done).unwrap().ready && resumed_hook(noted(&done)).is_none());
 }
 
 #[test]

@@ -6,7 +6,7 @@ use kelson_model::quantity::Millis;
 use kelson_model::restart::{RestartPolicy, RestartStage};
 use kelson_model::task::TaskState;
 
-use crate::{checked, died, exited, reported_status, running, settings, started};
+use crate::{checked, died, exited, running, sent, settings, started};
 
 fn answer(answered: u32, is_declined: bool) -> Input {
     Input::RestartPolicy(Some(RestartPolicy {
@@ -41,7 +41,7 @@ fn restart(task: &mut Task) -> u64 {
 #[test]
 fn the_backoff_grows_until_a_steady_run_and_needs_no_answer() {
     let mut task = restartable(settings());
-    let status = reported_status(&task.apply(BootTime(100), exited(0))).unwrap();
+    let status = sent(&task.apply(BootTime(100), exited(0))).unwrap();
     assert_eq!(
         (status.ready, status.restarts.unwrap().stage),
         (false, RestartStage::Proposed)
@@ -96,7 +96,7 @@ fn a_stop_a_revocation_or_a_declined_proposal_makes_the_exit_final() {
         task.apply(BootTime(100), exited(3));
         let effects = task.apply(BootTime(101), input);
         assert_eq!(effects.first(), Some(&Effect::SaveRestarts));
-        let status = reported_status(&effects).unwrap();
+        let status = sent(&effects).unwrap();
         assert_eq!(
             (status.exit.unwrap().code, status.restarts),
             (Some(3), None)
@@ -153,7 +153,7 @@ fn an_evicted_task_has_no_grace_period_and_fails_with_the_message() {
             .contains(&Effect::Signal(15))
     );
     assert_eq!(task.next_wake(), Some(BootTime(100)));
-    let status = reported_status(&task.apply(BootTime(200), exited(0))).unwrap();
+    let status = sent(&task.apply(BootTime(200), exited(0))).unwrap();
     assert_eq!(status.exit.unwrap().reason, "evicted: the disk is full");
     assert_eq!((task.state(), task.next_wake()), (TaskState::Failed, None));
 }
@@ -179,7 +179,7 @@ fn without_an_answer_a_follower_restarts_once_its_upstream_is_reachable() {
 
     let reason = "replaced".to_owned();
     task.apply(BootTime(7000), Input::Stop { reason });
-    let last = reported_status(&task.apply(BootTime(7001), exited(0))).unwrap();
+    let last = sent(&task.apply(BootTime(7001), exited(0))).unwrap();
     assert_eq!(
         (last.state, last.restarts.unwrap().accepted()),
         (TaskState::Killed, 1)

@@ -49,7 +49,7 @@ fn a_difference_is_narrowed_to_its_rows() {
     world.launch(&service("web"), 1, agent);
     let before = world.state.clone();
     assert_eq!(before.hash(), world.state.hash());
-    world.reword(first, TaskState::Starting);
+    world.report_state(first, TaskState::Starting);
     let after = &world.state;
     assert_ne!(before.hash(), after.hash());
     assert_eq!(

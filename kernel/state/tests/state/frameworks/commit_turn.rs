@@ -113,7 +113,7 @@ fn a_released_port_is_not_reused_immediately() {
     for _ in 0..5 {
         let task = world.launch(&service("web"), 0, agent);
         given.push(world.task(task).ports["http"]);
-        world.set_status(task, TaskState::Finished);
+        world.report_state(task, TaskState::Finished);
     }
     // The last port serves role checks while others are free.
     assert_eq!(given, [20_000, 20_001, 20_002, 20_000, 20_001]);
@@ -230,7 +230,7 @@ fn a_group_across_agents_is_launched_atomically() {
     assert!(world.state.seats[&seat("default")].pairs.is_empty());
     let task = world.state.last_task;
     assert_eq!(task, TaskId(1), "what was refused has used up no id");
-    world.set_status(task, TaskState::Finished);
+    world.report_state(task, TaskState::Finished);
     let turn = CommitTurn {
         operations: gang(1, [0, 1]).chain(gang(2, [2, 3])).collect(),
         writes: vec![write(1, "one", Some(b"1")), write(2, "two", Some(b"2"))],
@@ -387,7 +387,7 @@ fn ten_forgotten_tasks_of_a_workload_are_retained_for_users() {
     for slot in 0..12 {
         let task = world.launch(&service("web"), slot, agent);
         world.kill(task, StopReason::ScaledDown);
-        world.set_status(task, TaskState::Killed);
+        world.report_state(task, TaskState::Killed);
         ended.push(task);
     }
     let ops = ended
@@ -405,11 +405,11 @@ fn a_slot_retains_its_last_four_terminated_tasks_if_none_is_forgotten() {
     let agent = world.agent(4, 1024);
     world.serve(&service("web"), spec("a", 2));
     let other = world.launch(&service("web"), 1, agent);
-    world.set_status(other, TaskState::Failed);
+    world.report_state(other, TaskState::Failed);
     let mut ended = Vec::new();
     for _ in 0..50 {
         let task = world.launch(&service("web"), 0, agent);
-        world.set_status(task, TaskState::Failed);
+        world.report_state(task, TaskState::Failed);
         ended.push(task);
     }
     let visible = world.state.tasks.iter().filter(|it| !it.is_forgotten());
