@@ -1,9 +1,9 @@
 //! Keeps a member out of elections while it could not make progress as the leader.
 //!
-//! *Flow*: a member with a full disk transfers leadership, compacts its log, and campaigns again
-//! once it has space. A leader that reached a quorum but committed nothing abstains for a while,
-//! because its longer log would win every election. *Guarantees*: a past condition never causes
-//! permanent abstention. *Caveats*: the member of a single-member cluster remains the leader.
+//! *Flow*: a member with a full disk transfers leadership, and campaigns again once it has space. A
+//! leader that reached a quorum but committed nothing abstains for a while, because its longer log
+//! would win every election. *Guarantees*: a past condition never causes permanent abstention.
+//! *Caveats*: the member of a single-member cluster remains the leader.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -13,7 +13,6 @@ use openraft::{Raft, ServerState};
 use tokio::sync::{Notify, watch};
 use tokio::time::sleep;
 
-use super::compaction::Compaction;
 use super::disk_reserve::DiskReserve;
 use super::replica::Replica;
 use super::types::TypeConfig;
@@ -30,8 +29,6 @@ pub(crate) struct Candidacy {
     pub(crate) raft: Raft<TypeConfig, Replica>,
     /// Reports a full disk.
     pub(crate) reserve: Arc<DiskReserve>,
-    /// Frees disk space.
-    pub(crate) compaction: Arc<Compaction>,
     /// Notified when this member, as the leader, could not commit.
     pub(crate) was_stuck: Arc<Notify>,
     /// The maximum election timeout.
@@ -67,8 +64,6 @@ impl Candidacy {
     }
 
     async fn wait_for_disk_space(&self) {
-        // Purge what snapshots already cover. A new snapshot may cover more.
-        self.compaction.due.notify_one();
         loop {
             sleep(DISK_POLL_INTERVAL).await;
             if self.reserve.ensure() {

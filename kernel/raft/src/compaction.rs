@@ -2,9 +2,10 @@
 //!
 //! *Flow*: the replica counts logged bytes and apply time, and wakes this loop. The loop triggers a
 //! snapshot, waits for it, and purges the log up to the older of the two retained snapshots, so
-//! that a corrupt latest one loses nothing. *Guarantees*: attempts are serialized. A failed attempt
-//! is reported and changes nothing. A log tail is retained for lagging members. *Caveats*: entries
-//! being read for a lagging member are purged later.
+//! that a corrupt latest one loses nothing. A full disk wakes it too, repeatedly until there is
+//! space. *Guarantees*: attempts are serialized. A failed attempt is reported and changes nothing.
+//! A log tail is retained for lagging members. *Caveats*: entries being read for a lagging member
+//! are purged later.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -12,7 +13,7 @@ use std::time::Duration;
 use openraft::{Raft, RaftMetrics};
 use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::{Notify, mpsc, oneshot, watch};
-use tokio::time::Instant;
+use tokio::time::{Instant, sleep};
 
 use super::disk_reserve::DiskReserve;
 use super::log::LogWatch;
@@ -24,6 +25,8 @@ use kelson_kernel_runtime::watchdog::WatchdogHandle;
 
 /// How long a compaction waits for the purge. A blocked purge completes later.
 const PURGE_TIMEOUT: Duration = Duration::from_secs(10);
+/// The pause between compactions while the disk stays full.
+const FULL_DISK_RETRY: Duration = Duration::from_secs(5);
 /// Watchdog deadline for a snapshot.
 const SNAPSHOT_DEADLINE: Duration = Duration::from_secs(120);
 /// Apply time triggers a snapshot only once it is this multiple of the last snapshot's duration.
@@ -35,7 +38,7 @@ pub(crate) struct Compaction {
     after_applying: Duration,
     since: Mutex<SinceSnapshot>,
     /// Wakes the loop that asks for snapshots.
-    pub(crate) due: Notify,
+    due: Notify,
     /// Counts attempts, with the outcome of the last.
     pub(crate) outcome: watch::Sender<(u64, Option<Arc<SnapshotError>>)>,
 }
@@ -120,17 +123,24 @@ pub(crate) struct Compactor {
     pub(crate) watchdog: WatchdogHandle,
 }
 
-/// Makes a snapshot when enough was logged, or when asked; one at a time.
+/// Makes a snapshot when enough was logged, when the disk is full, or when asked; one at a time.
 pub(crate) async fn run_compactor(
     compactor: Compactor,
     mut requests: mpsc::Receiver<oneshot::Sender<Result<(), Arc<SnapshotError>>>>,
     mut stopping: watch::Receiver<bool>,
 ) {
+    let mut is_still_full = false;
     loop {
         compactor.watchdog.waiting("for enough entries", None);
         let request = tokio::select! {
             _ = stopping.wait_for(|stop| *stop) => return,
             () = compactor.compaction.due.notified() => None,
+            () = async {
+                if is_still_full {
+                    sleep(FULL_DISK_RETRY).await;
+                }
+                compactor.reserve.lost().await;
+            } => None,
             request = requests.recv() => match request {
                 Some(request) => Some(request),
                 None => return,
@@ -143,6 +153,7 @@ pub(crate) async fn run_compactor(
             _ = stopping.wait_for(|stop| *stop) => return,
             outcome = compactor.compact() => outcome,
         };
+        is_still_full = compactor.reserve.is_missing();
         if let Some(request) = request {
             let _ = request.send(outcome);
         }

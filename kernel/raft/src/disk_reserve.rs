@@ -10,6 +10,7 @@ use std::fs::{self, File};
 use std::io;
 use std::path::{Path, PathBuf};
 
+use parking_lot::Mutex;
 use rustix::fs::{FallocateFlags, fallocate, statvfs};
 use tokio::sync::watch;
 
@@ -19,6 +20,8 @@ pub(crate) struct DiskReserve {
     path: PathBuf,
     bytes: u64,
     missing: watch::Sender<bool>,
+    /// Held while the file and `missing` change, so that they agree afterwards.
+    changing: Mutex<()>,
 }
 
 impl DiskReserve {
@@ -28,6 +31,7 @@ impl DiskReserve {
             path: directory.join("reserve"),
             bytes,
             missing: watch::Sender::new(false),
+            changing: Mutex::default(),
         };
         reserve.ensure();
         reserve
@@ -38,6 +42,7 @@ impl DiskReserve {
         if self.bytes == 0 {
             return true;
         }
+        let _changing = self.changing.lock();
         let present = fs::metadata(&self.path).is_ok_and(|found| found.len() == self.bytes)
             || self.has_space() && self.allocate().is_ok();
         let was_missing = self.missing.send_replace(!present);
@@ -52,8 +57,10 @@ impl DiskReserve {
 
     /// Frees the reserved space after a write hit a full disk.
     pub(crate) fn release(&self) -> bool {
-        let was_missing = self.missing.send_replace(true);
+        let _changing = self.changing.lock();
+        // Free the space first: the flag starts a compaction, which needs it.
         let released = fs::remove_file(&self.path);
+        let was_missing = self.missing.send_replace(true);
         match &released {
             Err(error) if error.kind() != io::ErrorKind::NotFound => {
                 tracing::warn!(path = %self.path.display(), %error, "cannot release the disk reserve");

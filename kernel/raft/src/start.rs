@@ -266,7 +266,6 @@ async fn start(
     let candidacy = Candidacy {
         raft: raft.clone(),
         reserve: Arc::clone(&reserve),
-        compaction: Arc::clone(&compaction),
         was_stuck,
         election: config.election_max,
     };

@@ -159,27 +159,66 @@ async fn a_write_blocked_by_a_full_disk_completes_when_space_is_freed() {
     running.shutdown().await;
 }
 
+/// Proposes `line` until the disk has space for it.
+async fn propose_when_accepted(running: &Running, line: &str) {
+    within(async {
+        while running.member.propose(line.to_owned()).await == Err(ProposeError::DiskFull) {
+            tokio::time::sleep(Duration::from_millis(1)).await;
+        }
+    })
+    .await;
+}
+
 #[tokio::test]
-async fn a_disk_full_of_old_entries_is_compacted_immediately() {
+async fn a_disk_full_of_old_entries_is_compacted_each_time() {
     let Some(disk) = SmallDisk::mount(2 << 20) else {
         return;
     };
     let directory = disk.directory.path().join("data");
     let running = start_with(small_disk_config(&directory)).await.unwrap();
     running.propose("kept").await;
-    let noise = format!("noise {}", "x".repeat(1000));
-    while within(running.member.propose(noise.clone())).await.is_ok() {}
-    within(async {
-        while running.member.propose("again").await == Err(ProposeError::DiskFull) {
-            tokio::task::yield_now().await;
-        }
-    })
-    .await;
-    assert_eq!(running.lines(), ["kept", "again"]);
+    let noise = format!("noise {}", "x".repeat(20_000));
+    for line in ["first", "second", "third"] {
+        while within(running.member.propose(noise.clone())).await.is_ok() {}
+        propose_when_accepted(&running, line).await;
+    }
+    assert_eq!(running.lines(), ["kept", "first", "second", "third"]);
     assert!(directory.join("reserve").exists());
     running.shutdown().await;
     let running = start_with(small_disk_config(&directory)).await.unwrap();
-    assert_eq!(running.lines(), ["kept", "again"]);
+    assert_eq!(running.lines(), ["kept", "first", "second", "third"]);
+    running.shutdown().await;
+}
+
+#[tokio::test]
+async fn a_compaction_that_found_no_space_is_retried() {
+    let Some(disk) = SmallDisk::mount(2 << 20) else {
+        return;
+    };
+    let directory = disk.directory.path().join("data");
+    let running = start_with(small_disk_config(&directory)).await.unwrap();
+    running.propose("kept").await;
+    let noise = format!("noise {}", "x".repeat(20_000));
+    for _ in 0..45 {
+        running.propose(noise.clone()).await;
+    }
+    running.propose("in a later segment").await;
+    // Another program takes all free space, including that of the reserve.
+    let filler = disk.directory.path().join("filler");
+    std::fs::rename(
+        directory.join("reserve"),
+        disk.directory.path().join("taken"),
+    )
+    .unwrap();
+    std::fs::write(&filler, vec![0; 2 << 20]).unwrap_err();
+    running.member.inner.reserve.release();
+    within(running.member.snapshot_now()).await.unwrap_err();
+    // The member's own attempt fails meanwhile.
+    tokio::time::sleep(Duration::from_millis(200)).await;
+    // This frees enough for a snapshot, but not for the reserve.
+    std::fs::remove_file(disk.directory.path().join("taken")).unwrap();
+    propose_when_accepted(&running, "again").await;
+    assert_eq!(running.lines(), ["kept", "in a later segment", "again"]);
     running.shutdown().await;
 }
 
