@@ -12,6 +12,7 @@ use hyper::{HeaderMap, Method, Request, Response, StatusCode, header};
 use kelson_model::request::Refusal;
 use kelson_model::view::ErrorReport;
 use kelson_trust::{Connection, DialError, HttpClient, HttpError, explain, is_rejection};
+use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use serde::Deserialize;
 use serde_json::Value;
 use tokio::time::{sleep, timeout};
@@ -345,15 +346,12 @@ pub(crate) fn lost(member: &str, error: &HttpError) -> ClientError {
 
 /// Percent-encodes a path segment or query value.
 pub(crate) fn percent_encoded(text: &str) -> String {
-    let mut encoded = String::with_capacity(text.len());
-    for byte in text.bytes() {
-        if byte.is_ascii_alphanumeric() || b"-._~".contains(&byte) {
-            encoded.push(char::from(byte));
-        } else {
-            encoded.push_str(&format!("%{byte:02X}"));
-        }
-    }
-    encoded
+    const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC
+        .remove(b'-')
+        .remove(b'.')
+        .remove(b'_')
+        .remove(b'~');
+    utf8_percent_encode(text, ESCAPED).to_string()
 }
 
 #[cfg(test)]

@@ -58,7 +58,8 @@ pub fn lock(client: Client, specs: &[String], progress: &dyn Fn(String)) -> Resu
         Client::Debian => debian::resolve(specs, &host, &workspace),
     }?;
     let lockfile = Lockfile::parse(client, &lines.join("\n"))?;
-    let specs = Vec::from_iter(specs.iter().map(|it| quoted(it))).join(" ");
+    let specs = shlex::try_join(specs.iter().map(String::as_str))
+        .map_err(|error| Error::Invalid(error.to_string()))?;
     Ok(format!(
         "# kelson package lock {client} {specs}\n{lockfile}"
     ))
@@ -72,15 +73,4 @@ fn user_cache() -> PathBuf {
         || format!("/var/tmp/kelson-dependencies-{user}").into(),
         PathBuf::from,
     )
-}
-
-/// A word as a shell needs it.
-fn quoted(word: &str) -> String {
-    match word
-        .chars()
-        .all(|c| c.is_ascii_alphanumeric() || "_.:=+-/@".contains(c))
-    {
-        true => word.to_owned(),
-        false => format!("'{}'", word.replace('\'', r"'\''")),
-    }
 }

@@ -2,6 +2,8 @@
 
 use std::time::{SystemTime, UNIX_EPOCH};
 
+use base64::Engine as _;
+use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use kelson_trust::{
     ExpectedClaims, ExternalTls, Fetcher, OidcIdentity, OidcTokenError, ProviderKeys, Proxies,
 };
@@ -21,15 +23,7 @@ struct Issuer {
 }
 
 fn base64(bytes: &[u8]) -> String {
-    const DIGITS: &[u8] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789-_";
-    let digits = bytes.chunks(3).flat_map(|three| {
-        let number = (0..3).fold(0, |number, at| {
-            number << 8 | usize::from(three.get(at).copied().unwrap_or(0))
-        });
-        let digits = (0..=three.len()).map(move |at| number >> (18 - 6 * at) & 63);
-        digits.map(|digit| char::from(DIGITS[digit]))
-    });
-    digits.collect()
+    URL_SAFE_NO_PAD.encode(bytes)
 }
 
 fn now() -> u64 {

@@ -1,6 +1,8 @@
 //! Parses repository URLs. A URL becomes an argument of `git` on a member, so its syntax is an
 //! allowlist. No message repeats it, because it may contain a password.
 
+use percent_encoding::percent_decode_str;
+
 use super::git::{FieldViolation, violation};
 
 const MAX_URL_BYTES: usize = 1024;
@@ -129,18 +131,10 @@ fn is_safe_name(text: &str) -> bool {
 
 /// Percent-decodes a path, unless it could lead out of a prefix in `may.urls` or in credentials.
 fn decode_path(path: &str) -> Option<String> {
-    let mut pieces = path.split('%');
-    let mut bytes = pieces.next()?.as_bytes().to_vec();
-    for piece in pieces {
-        let (digits, rest) = piece.split_at_checked(2)?;
-        bytes.push(
-            u8::from_str_radix(digits, 16)
-                .ok()
-                .filter(|it| *it != b'/')?,
-        );
-        bytes.extend(rest.bytes());
+    let decoded = percent_decode_str(path).decode_utf8().ok()?.into_owned();
+    if decoded.matches('/').count() != path.matches('/').count() {
+        return None;
     }
-    let decoded = String::from_utf8(bytes).ok()?;
     // Some servers trim spaces from a segment.
     let bare = decoded.replace(' ', "");
     let is_allowed = |c: char| c.is_alphanumeric() || "-_.~/+=,@()&!".contains(c);
