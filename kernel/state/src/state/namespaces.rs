@@ -261,6 +261,10 @@ impl State {
         }
     }
 
+    pub(crate) fn set_namespace_weight(&mut self, namespace: Namespace, weight: u32) {
+        self.records.namespaces.entry(namespace).or_default().weight = weight;
+    }
+
     /// Changes a namespace's own usage, and with it that below each of its ancestors.
     pub(super) fn account_namespace(
         &mut self,

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use imbl::{OrdMap, OrdSet};
 use kelson_model::drift::{DriftItem, DriftState};
 use kelson_model::id::{AgentId, Index, TaskId, WorkloadId};
-use kelson_model::object::{Namespace, ObjectKey};
+use kelson_model::object::ObjectKey;
 use kelson_model::resources::Resources;
 use kelson_model::time::ClusterTime;
 use kelson_scheduler_api::SeatId;
@@ -15,7 +15,7 @@ use super::drift_size_limits::{limit_agent_items, truncate_healed};
 use super::journal::SeatTombstone;
 use super::{RowKey, State};
 use crate::object::{Object, row_of};
-use crate::record::{Agent, Framework, NamespaceRecord, Probation, Seat, Staged};
+use crate::record::{Agent, Framework, Probation, Seat, Staged};
 use crate::tasks::{Draft, Shape, TaskRef};
 
 /// The right to update `workloads`, and the indexes of tasks, lookups and priorities.
@@ -329,10 +329,6 @@ impl State {
 
     pub(crate) fn drop_staged(&mut self, source: &str) {
         self.records.staged.remove(source);
-    }
-
-    pub(crate) fn put_namespace(&mut self, namespace: Namespace, record: NamespaceRecord) {
-        self.records.namespaces.insert(namespace, record);
     }
 
     /// Writes the drift ledger: the first open items and the newest healed ones, truncated to fit

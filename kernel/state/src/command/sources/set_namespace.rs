@@ -42,13 +42,7 @@ pub(crate) fn apply(
             "change it in the manifest, or override it with `kelson set Namespace/NAME spec.weight=NUMBER`",
         ));
     }
-    let mut record = state
-        .namespaces
-        .get(&command.namespace)
-        .cloned()
-        .unwrap_or_default();
-    record.weight = command.weight;
-    state.put_namespace(command.namespace.clone(), record);
+    state.set_namespace_weight(command.namespace.clone(), command.weight);
     state.push_event(context.event(
         "NamespaceSet",
         None,
