@@ -2,8 +2,6 @@
 
 #![expect(clippy::unwrap_used, clippy::indexing_slicing, reason = "tests")]
 
-use std::process::Command;
-
 use kelson_model::agent::AgentDescription;
 use kelson_model::capability::Capability;
 use kelson_model::framework::Limits;
@@ -95,17 +93,9 @@ fn every_kind_waits_for_an_agent_with_its_driver_and_says_what_to_install() {
 
 #[test]
 fn a_component_built_with_the_released_sdk_validates_and_launches_a_container() {
-    let archive = concat!(
-        env!("CARGO_MANIFEST_DIR"),
-        "/../../tests/compatibility/fixtures/24fd0100/data.tar.xz"
-    );
-    let component = Command::new("tar")
-        .args(["-xOf", archive, "witness.wasm"])
-        .output()
-        .unwrap()
-        .stdout;
-    let (host, digest) = (Components::new().unwrap().host, Digest::of(&component));
-    let description = host.load(&digest, &component, &Limits::default()).unwrap();
+    let component = include_bytes!("fixtures/witness-24fd0100.wasm");
+    let (host, digest) = (Components::new().unwrap().host, Digest::of(component));
+    let description = host.load(&digest, component, &Limits::default()).unwrap();
     let (kinds, _) = Kinds::new([("witness", &description)]);
     let spec = kinds.normalise("Witness", &container()).unwrap();
     assert_eq!(
@@ -115,7 +105,7 @@ fn a_component_built_with_the_released_sdk_validates_and_launches_a_container() 
     );
 
     let mut world = World::new(Way::Warm, 1);
-    world.cluster.install("witness", &component).unwrap();
+    world.cluster.install("witness", component).unwrap();
     world
         .cluster
         .accept(
