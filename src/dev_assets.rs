@@ -9,10 +9,10 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, Result};
 use kelson_atomic_file::{Mode, replace};
-use kelson_node_lifecycle::files;
 use kelson_trust::{AgeKey, Keyring, KeyringFile, Secret};
 
 use crate::dev_directory::state_home;
+use crate::files;
 use crate::processes::kernel::default_seal_file;
 
 const MAX_FILE_BYTES: u64 = 64 << 10;

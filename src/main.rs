@@ -16,12 +16,15 @@ mod dev_assets;
 mod dev_directory;
 mod error_codes;
 mod exit;
+mod files;
 mod help;
 mod installation;
+mod node_lifecycle;
 mod output;
 mod processes;
 mod release_skew;
 mod runtime;
+mod ui_server;
 
 use std::process::ExitCode;
 

@@ -8,7 +8,6 @@ use std::process::{Command, Stdio};
 use anyhow::{Context as _, Result};
 use clap::Args;
 use kelson_trust::Secret;
-use kelson_ui_server::Proxy;
 use serde_json::json;
 use tempfile::NamedTempFile;
 use tokio::net::TcpListener;
@@ -16,6 +15,7 @@ use tokio::net::TcpListener;
 use crate::context::Context;
 use crate::exit::{Exit, Failure};
 use crate::output::{Format, emit, eprint_line, json_line, to_yaml};
+use crate::ui_server::Proxy;
 
 /// The arguments of `ui`.
 #[derive(Debug, Args)]

@@ -8,7 +8,6 @@ use anyhow::{Context as _, Result};
 use clap::ArgMatches;
 use clap::parser::ValueSource;
 use kelson_model::object::is_valid_name;
-use kelson_node_lifecycle::files;
 use kelson_reconciler_core::manifest::decode_text;
 use serde::{Deserialize, Serialize};
 
@@ -16,6 +15,7 @@ use super::credentials_lookup::default_file;
 use super::discovery::local_dev;
 use crate::arguments::Common;
 use crate::exit::Failure;
+use crate::files;
 
 const FILE: &str = "contexts.json";
 const MAX_BYTES: u64 = 1 << 20;

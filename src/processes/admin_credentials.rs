@@ -6,7 +6,6 @@ use anyhow::Result;
 use clap::Args;
 use kelson_model::access::{FIRST_ADMIN, Role};
 use kelson_model::report::API_VERSION;
-use kelson_node_lifecycle::renewal::now;
 use kelson_trust::{
     CaBundle, CertificateAuthority, ClientAuth, Credentials, Identity, Secret, USER_CERT_LIFETIME,
 };
@@ -15,6 +14,7 @@ use serde_json::json;
 use super::directory_owner::as_owner;
 use super::member_identity::StoredMember;
 use crate::exit::{Exit, Failure};
+use crate::node_lifecycle::renewal::now;
 use crate::output::{Format, eprint_line, print};
 
 /// The administrator's credentials file in a data directory.

@@ -8,8 +8,6 @@ use kelson_agent::{AgentConfig, AgentError, ShutdownMode, run_agent};
 use kelson_api_client::parse_addresses;
 use kelson_model::cluster::{BINARY_DIGEST_ATTRIBUTE, NEWER_BINARY_ATTRIBUTE, ReplacementOrder};
 use kelson_model::id::Index;
-use kelson_node_lifecycle::renewal::{CertificateIssuer, CertificateRenewal};
-use kelson_node_lifecycle::upgrade::{RunningBinary, UpgradeTrigger, Upgrader};
 use kelson_trust::{ClientTls, Dialer, Protocol, TrustDirectory};
 use tokio::sync::watch;
 
@@ -20,6 +18,8 @@ use super::shutdown::{ShutdownReason, ShutdownSignals};
 use super::{host_address, log, saved_flags};
 use crate::commands::security::login::parse_token;
 use crate::exit::{Exit, Failure};
+use crate::node_lifecycle::renewal::{CertificateIssuer, CertificateRenewal};
+use crate::node_lifecycle::upgrade::{RunningBinary, UpgradeTrigger, Upgrader};
 
 /// The default kernel address.
 const DEFAULT_KERNEL_ADDRESS: &str = "127.0.0.1:7460";

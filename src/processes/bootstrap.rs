@@ -9,8 +9,6 @@ use kelson_kernel::MemberIdentity;
 use kelson_model::access::{FIRST_ADMIN, Role};
 use kelson_model::framework::Ceiling;
 use kelson_model::id::MemberId;
-use kelson_node_lifecycle::files;
-use kelson_node_lifecycle::renewal::now;
 use kelson_trust::{
     BackupCa, CertificateAuthority, Identity, NODE_CERT_LIFETIME, PinnedSigner, TrustDirectory,
     next_epoch,
@@ -21,6 +19,8 @@ use super::kernel::start_member;
 use super::log;
 use super::member_endpoint::{EndpointFlags, MemberEndpoint, with_chosen_port};
 use crate::exit::{Exit, Failure};
+use crate::files;
+use crate::node_lifecycle::renewal::now;
 use crate::output::eprint_line;
 
 /// Exists in a data directory during a bootstrap, and names the command that runs it.

@@ -5,7 +5,7 @@ use std::ffi::OsString;
 use std::path::Path;
 use std::process::ExitCode;
 
-use kelson_node_lifecycle::upgrade::{WATCH_TRIAL, watch_trial};
+use crate::node_lifecycle::upgrade::{WATCH_TRIAL, watch_trial};
 
 /// Runs the mode that the arguments name, if any.
 ///

@@ -9,7 +9,6 @@ use kelson_kernel::raft::claim_directory;
 use kelson_model::access::Role;
 use kelson_model::enrol::{EnrolAnswer, EnrolRequest, Joining};
 use kelson_model::member::MemberDescription;
-use kelson_node_lifecycle::renewal::now;
 use kelson_trust::{
     Addresses, CaBundle, CertificateAuthority, KeyedCertificate, PinnedSigner, Secret, Token,
     TrustDirectory,
@@ -20,6 +19,7 @@ use super::member_endpoint::MemberEndpoint;
 use super::member_identity::{MemberCredentials, RAFT_DIRECTORY};
 use super::saved_flags;
 use crate::exit::{Exit, Failure};
+use crate::node_lifecycle::renewal::now;
 
 /// The parameters of a join.
 pub(super) struct JoinOptions<'a> {
@@ -209,7 +209,7 @@ fn save(data_dir: &Path, given: &JoinCredentials) -> Result<()> {
         .load()?
         .is_none_or(|(_, old)| old.cluster() != given.bundle.cluster())
     {
-        kelson_node_lifecycle::upgrade::RunningBinary::forget(data_dir)?;
+        crate::node_lifecycle::upgrade::RunningBinary::forget(data_dir)?;
     }
     trust_directory.pin_signer(given.signer.as_ref())?;
     trust_directory

@@ -19,8 +19,6 @@ use kelson_model::cluster::ReplacementOrder;
 use kelson_model::declared;
 use kelson_model::framework::Ceiling;
 use kelson_model::report::LoopReport;
-use kelson_node_lifecycle::files;
-use kelson_node_lifecycle::upgrade::{RunningBinary, UpgradeTrigger, Upgrader};
 use kelson_plugin_host::{HostConfig, WasmHost, kernel_cache_dir};
 use kelson_reconciler_server::{
     MemberRepositories, leader_loops, remote_directories, run_webhooks,
@@ -49,6 +47,8 @@ use super::supervisor_message::SupervisorMessage;
 use crate::commands::security::login::parse_token;
 use crate::connect::own_credentials;
 use crate::exit::{Exit, Failure};
+use crate::files;
+use crate::node_lifecycle::upgrade::{RunningBinary, UpgradeTrigger, Upgrader};
 use crate::output::{Format, emit};
 use crate::release_skew;
 

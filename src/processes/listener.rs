@@ -6,7 +6,6 @@ use std::path::Path;
 
 use anyhow::{Context as _, Result};
 use kelson_kernel::MemberTrust;
-use kelson_node_lifecycle::renewal::{CertificateIssuer, CertificateRenewal};
 use kelson_trust::{
     Addresses, ClientTls, Dialer, Listener, ListenerLimits, PortAcceptor, Protocol, ServerTls,
     TrustDirectory,
@@ -19,6 +18,7 @@ use super::loopback::{ensure_loopback, reachable};
 use super::member_endpoint::{EndpointFlags, MemberEndpoint, with_bound_port};
 use super::member_identity::MemberCredentials;
 use crate::exit::Failure;
+use crate::node_lifecycle::renewal::{CertificateIssuer, CertificateRenewal};
 
 /// The default plaintext listen address.
 const DEFAULT_LISTEN: &str = "127.0.0.1:7460";

@@ -6,11 +6,11 @@ use std::path::Path;
 
 use anyhow::{Context as _, Result};
 use clap::Args;
-use kelson_node_lifecycle::files;
 use kelson_trust::Address;
 use serde::{Deserialize, Serialize};
 
 use crate::exit::Failure;
+use crate::files;
 
 const VERSION: u32 = 1;
 const FILE: &str = "member.json";

@@ -16,8 +16,6 @@ use kelson_model::agent::AgentState;
 use kelson_model::backup::BackupHeader;
 use kelson_model::id::Digest;
 use kelson_model::report::API_VERSION;
-use kelson_node_lifecycle::files;
-use kelson_node_lifecycle::renewal::now;
 use kelson_trust::{
     CaBundle, ClientTls, Dialer, Identity, NODE_CERT_LIFETIME, Protocol, TrustDirectory, next_epoch,
 };
@@ -28,6 +26,8 @@ use super::epoch_guard::RECOVERY_MARKER;
 use super::member_identity::{RAFT_DIRECTORY, StoredMember};
 use crate::commands::cluster::snapshot::to_failure;
 use crate::exit::{Exit, Failure};
+use crate::files;
+use crate::node_lifecycle::renewal::now;
 use crate::output::{Format, eprint_line, print, sanitize};
 
 /// The new log, until it replaces the old one.

@@ -8,10 +8,10 @@ use clap::Args;
 use kelson_kernel::{Kernel, MemberTrust, api};
 use kelson_reconciler_core::manifest::decode_text;
 use kelson_trust::{Listener, Secret, ServerCertificate, ServerTls};
-use kelson_ui_server::{Bundle, OidcClient, member_routes};
 use serde::{Deserialize, Serialize};
 
 use super::saved_flags::parse_absolute;
+use crate::ui_server::{Bundle, OidcClient, member_routes};
 
 static BUNDLE: &[(&str, &[u8])] = include!(concat!(env!("OUT_DIR"), "/ui_bundle.rs"));
 

@@ -17,7 +17,6 @@ use kelson_model::feature::Feature;
 use kelson_model::report::API_VERSION;
 use kelson_model::request::{FinishRestore, Request};
 use kelson_model::text::pluralize;
-use kelson_node_lifecycle::renewal::now as wall;
 use kelson_trust::{BackupCa, PinnedSigner};
 
 use super::snapshot_keys::{
@@ -27,6 +26,7 @@ use super::snapshot_keys::{
 use super::snapshot_store::StoreFlags;
 use crate::context::Context;
 use crate::exit::{Exit, Failure};
+use crate::node_lifecycle::renewal::now as wall;
 use crate::output::{Progress, eprint_line, print};
 use crate::processes::bootstrap::Bootstrap;
 use crate::processes::directory_owner::as_owner;

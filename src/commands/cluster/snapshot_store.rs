@@ -70,7 +70,7 @@ impl StoreFlags {
             directory: work.path().join("snapshot"),
             ..Launcher::default()
         };
-        kelson_node_lifecycle::files::create_private_dir(&launcher.directory)?;
+        crate::files::create_private_dir(&launcher.directory)?;
         let restored = repository
             .restore(&launcher, backup, ".", &watch::Sender::default())
             .await;

@@ -12,15 +12,15 @@ use kelson_kernel::SUPPORTED_VERSIONS;
 use kelson_model::cluster::{ClusterChange, ClusterRequest, Program, ProgramName, SignedProgram};
 use kelson_model::id::Digester;
 use kelson_model::principal::Principal;
-use kelson_node_lifecycle::files;
-use kelson_node_lifecycle::renewal::now;
-use kelson_node_lifecycle::upgrade::{BinaryInfo, digest_of};
 use kelson_trust::Signer;
 use serde_json::json;
 
 use crate::arguments::Arguments;
 use crate::context::Context;
 use crate::exit::{Exit, Failure};
+use crate::files;
+use crate::node_lifecycle::renewal::now;
+use crate::node_lifecycle::upgrade::{BinaryInfo, digest_of};
 use crate::output::{Progress, emit, eprint_line, print};
 use crate::release_skew::OLDEST_CLUSTER_VERSION;
 

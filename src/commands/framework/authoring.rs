@@ -12,7 +12,6 @@ use clap::{Args, Subcommand};
 use kelson_model::certification::Level;
 use kelson_model::quantity::Bytes;
 use kelson_model::text::pluralize;
-use kelson_node_lifecycle::files;
 use kelson_plugin_host::{HostConfig, WasmHost, command_cache_dir};
 use kelson_reconciler::source::Limits;
 use kelson_trust::Signer;
@@ -27,6 +26,7 @@ use crate::commands::manifests::init::init_repository;
 use crate::commands::manifests::local::open_checker;
 use crate::context::Context;
 use crate::exit::{Exit, Failure};
+use crate::files;
 use crate::output::{Format, Palette, Progress, Tint, emit, eprint_line, print, sanitize_lines};
 use crate::processes::compile::compiler;
 

@@ -6,7 +6,6 @@ use std::sync::Arc;
 use anyhow::Result;
 use clap::Args;
 use kelson_model::text::pluralize;
-use kelson_node_lifecycle::files;
 use kelson_plugin_host::WasmHost;
 use kelson_workbench::{Replayed, Subject};
 use serde_json::json;
@@ -14,6 +13,7 @@ use serde_json::json;
 use super::authoring::{check_failure, is_human_readable, load_or_build};
 use crate::context::Context;
 use crate::exit::{Exit, Failure};
+use crate::files;
 use crate::output::{Format, Palette, Tint, emit, eprint_line, print, sanitize, sanitize_lines};
 use crate::runtime;
 

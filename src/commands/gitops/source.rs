@@ -17,7 +17,6 @@ use kelson_model::request::{DeclareSource, RemoveObject, Request};
 use kelson_model::spec::Spec;
 use kelson_model::text::pluralize;
 use kelson_model::view::List;
-use kelson_node_lifecycle::files::read_bounded;
 use kelson_reconciler::{SourceNameError, resolve_source};
 use kelson_reconciler_core::manifest::{Kinds, declaration_errors};
 use serde_json::{Map, Value, json};
@@ -26,6 +25,7 @@ use crate::commands::inspect::status::{health_tint, short_revision, sync_tint};
 use crate::commands::options::lists::{keys, status};
 use crate::context::Context;
 use crate::exit::{Exit, Failure};
+use crate::files::read_bounded;
 use crate::output::{Cell, Palette, Table, eprint_line, from_yaml, print, sanitize};
 
 /// The arguments of `source`.

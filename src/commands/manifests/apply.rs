@@ -17,7 +17,6 @@ use kelson_model::quantity::Millis;
 use kelson_model::reason::HoldReason;
 use kelson_model::source::SourceRecord;
 use kelson_model::time::WallTime;
-use kelson_node_lifecycle::files;
 use kelson_reconciler::Mirror;
 use kelson_reconciler_core::plan::{Plan, StepKind};
 use kelson_reconciler_core::window::closed;
@@ -29,6 +28,7 @@ use crate::commands::gitops::overrides::submit;
 use crate::commands::gitops::source::print_result;
 use crate::context::Context;
 use crate::exit::{Exit, Failure};
+use crate::files;
 use crate::output::{eprint_line, sanitize};
 
 /// Maximum size of a saved plan.

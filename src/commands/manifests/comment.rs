@@ -5,13 +5,13 @@ use std::path::PathBuf;
 use anyhow::Result;
 use clap::Args;
 use kelson_model::report::API_VERSION;
-use kelson_node_lifecycle::files;
 use kelson_reconciler::notify::{DeliveryError, Forge, ForgeKind, Posted};
 use kelson_trust::{Fetcher, Secret};
 use serde_json::json;
 
 use crate::context::Context;
 use crate::exit::{Exit, Failure};
+use crate::files;
 use crate::output::print;
 
 /// The variable with the token. A flag would be visible to every local user.

@@ -6,7 +6,6 @@ use std::path::Path;
 use anyhow::{Context as _, Result};
 use clap::Args;
 use kelson_model::object::ObjectKey;
-use kelson_node_lifecycle::files;
 use kelson_reconciler::source::WorkTree;
 use kelson_reconciler::{DesiredState, overlay_of};
 use kelson_reconciler_core::manifest::{Kinds, LoadedObject, scaled};
@@ -16,6 +15,7 @@ use super::local::{open_checker, overlay_options};
 use crate::commands::options::target::Target;
 use crate::context::Context;
 use crate::exit::{Exit, Failure};
+use crate::files;
 use crate::output::{Palette, Progress, eprint_line, print, render_diagnostic, sanitize};
 
 /// The arguments of `scale`.

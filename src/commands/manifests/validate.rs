@@ -5,7 +5,6 @@ use clap::Args;
 use kelson_model::report::Validation;
 use kelson_model::source::Fault;
 use kelson_model::text::pluralize;
-use kelson_node_lifecycle::files;
 use kelson_reconciler::source::{ManifestSource, WorkTree};
 use kelson_reconciler::validation;
 use kelson_reconciler_core::manifest::{Kinds, fix};
@@ -14,6 +13,7 @@ use kelson_reconciler_core::render::replacement;
 use super::local::{ManifestFlags, open_checker, overlay_options};
 use crate::context::Context;
 use crate::exit::{Exit, Failure};
+use crate::files;
 use crate::output::{
     Output, Palette, Progress, Tint, emit, eprint_line, github, print, render_diagnostic, sanitize,
     sarif,

@@ -4,11 +4,11 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, Result};
 use clap::Args;
-use kelson_node_lifecycle::files::read_bounded;
 use kelson_package_manager::{Catalog, Origin};
 use kelson_reconciler_server::built_in_catalog;
 
 use crate::exit::Failure;
+use crate::files::read_bounded;
 use crate::output::Progress;
 
 /// Which catalog to use.

@@ -10,11 +10,11 @@ use kelson_model::grant::{
 };
 use kelson_model::object::Namespace;
 use kelson_model::principal::Principal;
-use kelson_node_lifecycle::files::read_bounded;
 
 use super::ca::{self, Step};
 use crate::context::Context;
 use crate::exit::Exit;
+use crate::files::read_bounded;
 use crate::output::{Palette, Table, eprint_line, print, sanitize};
 
 /// Maximum size of a JWK set file.

@@ -9,12 +9,12 @@ use kelson_model::principal::Principal;
 use kelson_model::quantity::Millis;
 use kelson_model::text;
 use kelson_model::token::{TokenAnswer, TokenRequest};
-use kelson_node_lifecycle::renewal::now;
 use kelson_trust::{Addresses, CaBundle, CertificateInfo, ClientAuth, Credentials, Token};
 
 use crate::connect::{own_credentials, resolve_address};
 use crate::context::Context;
 use crate::exit::{Exit, Failure};
+use crate::node_lifecycle::renewal::now;
 use crate::output::{Palette, Table, eprint_line, print, sanitize};
 
 const PATH: &str = "/v1/ca";

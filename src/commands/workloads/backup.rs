@@ -14,7 +14,6 @@ use kelson_model::quantity::Millis;
 use kelson_model::report::ObjectStatus;
 use kelson_model::request::Request;
 use kelson_model::view::List;
-use kelson_node_lifecycle::renewal::now as wall;
 use serde_json::json;
 use tokio::time::{Instant, sleep};
 
@@ -22,6 +21,7 @@ use crate::commands::options::lists::scope;
 use crate::commands::options::target::Target;
 use crate::context::Context;
 use crate::exit::{Exit, Failure};
+use crate::node_lifecycle::renewal::now as wall;
 use crate::output::{Cell, Palette, Progress, Table, Tint, age, eprint_line, now, print, sanitize};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(100);

@@ -9,13 +9,13 @@ use kelson_model::report::ObjectStatus;
 use kelson_model::request::{DeleteVolume, Request};
 use kelson_model::view::{List, VolumeResult, VolumeView};
 use kelson_model::volume::{VolumeRole, VolumeState};
-use kelson_node_lifecycle::renewal::now as wall;
 
 use super::{backup, transfers};
 use crate::commands::options::lists::{scope, status};
 use crate::commands::options::stale::Freshness;
 use crate::context::Context;
 use crate::exit::{Exit, Failure};
+use crate::node_lifecycle::renewal::now as wall;
 use crate::output::{Cell, Palette, Table, Tint, age, eprint_line, now, print, sanitize};
 
 /// The arguments of `volumes`.

@@ -8,13 +8,13 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result};
 use kelson_agent::AgentError;
-use kelson_node_lifecycle::files;
 use rustix::fs::{FlockOperation, flock};
 use serde::{Deserialize, Serialize};
 
 use super::port::command_line;
 use crate::dev_directory::{self, Ready, Starting, ready_file, starting_file};
 use crate::exit::{Exit, Failure};
+use crate::files;
 
 /// How long the agent of a previous `dev` on this directory may take to exit.
 const AGENT_EXIT_TIMEOUT: Duration = Duration::from_secs(10);

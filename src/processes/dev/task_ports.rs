@@ -11,9 +11,9 @@ use std::path::Path;
 
 use anyhow::Result;
 use kelson_model::agent::PortRange;
-use kelson_node_lifecycle::files;
 
 use crate::exit::Failure;
+use crate::files;
 use crate::processes::port_range::{DEFAULT_PORT_RANGE, parse_range};
 
 /// The range of the last start, so that tasks keep their ports.

@@ -6,12 +6,12 @@ use anyhow::Result;
 use kelson_model::access::Role;
 use kelson_model::quantity::Millis;
 use kelson_model::token::{TokenAnswer, TokenRequest};
-use kelson_node_lifecycle::files;
 use serde::{Deserialize, Serialize};
 
 use super::member::client;
 use super::retry::Deadline;
 use super::unit::Unit;
+use crate::files;
 use crate::processes::directory_owner::as_owner;
 use crate::runtime::block_on;
 

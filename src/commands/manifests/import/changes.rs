@@ -7,7 +7,6 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context as _, Result, bail};
 use kelson_importer::OutputFile;
 use kelson_model::secret::MAX_FILE;
-use kelson_node_lifecycle::files;
 use kelson_reconciler::source::WorkTree;
 use serde_json::Value;
 
@@ -15,6 +14,7 @@ use super::declared::documents;
 use super::report::Report;
 use crate::commands::manifests::local::open_checker;
 use crate::exit::Failure;
+use crate::files;
 
 /// Ends the name of a manifest that is not deployed.
 pub(super) const PENDING: &str = ".pending";

@@ -7,13 +7,13 @@ use std::path::Path;
 
 use anyhow::{Result, bail};
 use kelson_importer::{Conversion, Level, MAX_FILE_BYTES, OutputFile};
-use kelson_node_lifecycle::files;
 use serde_json::{Value, json};
 
 use super::changes::{Changes, Layout, text_file};
 use super::declared::{Declared, documents, items, key};
 use super::report::Report;
 use crate::exit::Failure;
+use crate::files;
 use crate::output::to_yaml;
 
 /// The namespace of a workload, a list of `security.grants`, and an item.

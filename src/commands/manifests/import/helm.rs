@@ -3,9 +3,8 @@
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
-use kelson_node_lifecycle::files;
-
 use super::Input;
+use crate::files;
 
 /// Whether this is a chart's directory, archive, URL or `REPOSITORY/NAME`.
 pub(super) fn is_chart(path: &Path) -> bool {

@@ -8,13 +8,13 @@ use std::path::Path;
 use anyhow::{Result, bail};
 use kelson_importer::{Level, Secret};
 use kelson_model::secret::{MAX_FILE, SecretName};
-use kelson_node_lifecycle::files;
 use kelson_trust::{Keyring, Plaintext, encrypt, on_members};
 
 use super::Flags;
 use super::changes::{Changes, Layout, exists_already, text_file};
 use super::report::{MissingSecret, Report};
 use crate::exit::Failure;
+use crate::files;
 
 pub(super) struct Secrets<'a> {
     pub(super) layout: &'a Layout,

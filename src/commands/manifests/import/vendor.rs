@@ -6,13 +6,13 @@ use std::path::{Component, Path, PathBuf};
 use anyhow::{Result, bail};
 use kelson_importer::MAX_FILE_BYTES;
 use kelson_model::id::Digest;
-use kelson_node_lifecycle::files;
 use kelson_reconciler_core::manifest::decode_text;
 use serde::{Deserialize, Serialize};
 
 use super::Input;
 use super::changes::{Changes, Layout, PENDING, text_file};
 use crate::exit::Failure;
+use crate::files;
 
 pub(super) const BASE: &str = "base";
 pub(super) const OVERLAY: &str = "overlay.yaml";

@@ -8,12 +8,12 @@ use std::path::{Path, PathBuf};
 
 use anyhow::Result;
 use kelson_importer::{Level, MAX_FILE_BYTES};
-use kelson_node_lifecycle::files;
 use serde_json::Value;
 
 use super::changes::{Changes, Layout};
 use super::declared::{documents, items, key, text};
 use super::report::Report;
+use crate::files;
 
 /// The mount of the empty Volume that keeps a Compose project on one node.
 const PLACEMENT: &str = "/.kelson-node";

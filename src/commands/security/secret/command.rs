@@ -15,7 +15,6 @@ use kelson_model::secret::{
     KeysChange, KeysReport, KeysRequest, MAX_FILE, SecretName, SecretStorage, ShowAnswer,
     ShowRequest, key_id,
 };
-use kelson_node_lifecycle::files;
 use kelson_package_manager::SecretValues;
 use kelson_trust::{AgeKey, Keyring, Plaintext, encrypt, on_members};
 use serde_json::json;
@@ -26,6 +25,7 @@ use super::directory::{Recipients, SecretsDirectory};
 use super::input::{edit_value, read_value};
 use crate::context::Context;
 use crate::exit::{Exit, Failure};
+use crate::files;
 use crate::output::{
     Format, Palette, Table, emit, eprint_line, now, print, render_error, sanitize, sanitize_lines,
 };

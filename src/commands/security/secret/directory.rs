@@ -11,9 +11,9 @@ use kelson_model::object::{Namespace, is_valid_name};
 use kelson_model::secret::{
     KeysReport, MAX_FILE, SECRETS_DIRECTORY, SecretName, SecretStorage, key_id,
 };
-use kelson_node_lifecycle::files;
 
 use crate::exit::Failure;
+use crate::files;
 
 /// The file that lists public keys, one on each line.
 const RECIPIENTS: &str = "recipients";

@@ -6,13 +6,13 @@ use std::process::Command;
 
 use anyhow::{Context as _, Result};
 use kelson_model::secret::{MAX_VALUE, SecretName};
-use kelson_node_lifecycle::files;
 use kelson_trust::Plaintext;
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustix::termios::{LocalModes, OptionalActions, tcgetattr, tcsetattr};
 use tokio::signal::unix::{SignalKind, signal};
 
 use crate::exit::Failure;
+use crate::files;
 use crate::output::eprint_line;
 
 /// A directory that is in memory on every Linux system.

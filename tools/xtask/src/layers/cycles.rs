@@ -11,6 +11,7 @@ use super::violation::Violation;
 
 /// The source folders of the crates that must have no cycle, each with its layers, if it has any.
 const LAYERED: &[(&str, &[&str])] = &[
+    ("agent/ingress/src/", &[]),
     ("kernel/state/src/", &[]),
     ("kernel/scheduling/src/", &[]),
     ("kernel/src/", KERNEL),

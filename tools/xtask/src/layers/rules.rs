@@ -124,20 +124,6 @@ pub(crate) const CRATES: &[CrateRule] = &[
     rule("kelson-dependencies", &["kelson-model", "kelson-trust"]),
     rule("kelson-api-client", &["kelson-model", "kelson-trust"]),
     rule(
-        "kelson-node-lifecycle",
-        &[
-            "kelson-model",
-            "kelson-trust",
-            "kelson-api-client",
-            "kelson-state",
-            "kelson-kernel",
-        ],
-    ),
-    rule(
-        "kelson-ui-server",
-        &["kelson-model", "kelson-trust", "kelson-api-client"],
-    ),
-    rule(
         "kelson-package-manager",
         &[
             "kelson-model",

@@ -9,7 +9,7 @@ use kelson_trust::{Fetcher, OutboundRequest};
 use serde::Deserialize;
 use tokio::sync::Mutex;
 
-use crate::error::WebError;
+use super::error::WebError;
 
 pub(crate) const TIMEOUT: Duration = Duration::from_secs(10);
 pub(crate) const MAX_RESPONSE: usize = 256 << 10;

@@ -23,7 +23,7 @@ const MIN_BACKOFF: Duration = Duration::from_millis(250);
 const MAX_BACKOFF: Duration = Duration::from_secs(60);
 
 /// The source of a node's certificates and CA bundle.
-pub enum CertificateIssuer {
+pub(crate) enum CertificateIssuer {
     /// A member issues its own, for these hosts.
     Local(MemberTrust, Vec<String>),
     /// An agent asks a member.
@@ -31,19 +31,19 @@ pub enum CertificateIssuer {
 }
 
 /// The loop that renews a node's certificate and tracks CA rotations.
-pub struct CertificateRenewal {
+pub(crate) struct CertificateRenewal {
     /// Where the certificate and the CAs are stored.
-    pub directory: TrustDirectory,
+    pub(crate) directory: TrustDirectory,
     /// The issuer of new certificates.
-    pub issuer: CertificateIssuer,
+    pub(crate) issuer: CertificateIssuer,
     /// Connects to the current members. A member connects to itself.
-    pub kernel: Dialer,
+    pub(crate) kernel: Dialer,
     /// The server TLS configuration to update, if any.
-    pub server: Option<ServerTls>,
+    pub(crate) server: Option<ServerTls>,
     /// The client TLS configuration to update.
-    pub client: ClientTls,
+    pub(crate) client: ClientTls,
     /// Watches the index of the last CA change.
-    pub ca_changes: watch::Receiver<Index>,
+    pub(crate) ca_changes: watch::Receiver<Index>,
 }
 
 impl CertificateRenewal {
@@ -53,7 +53,7 @@ impl CertificateRenewal {
     /// *Guarantees*: new handshakes use the new certificate, and open connections last until the
     /// old one nearly expires. A failure is logged and retried, and the current credentials stay in
     /// use.
-    pub async fn run(mut self) {
+    pub(crate) async fn run(mut self) {
         let mut acknowledged = Index(0);
         let mut backoff = Backoff::new(MIN_BACKOFF, MAX_BACKOFF);
         loop {
@@ -201,7 +201,7 @@ pub(crate) fn node_client(
 }
 
 /// The wall clock.
-pub fn now() -> WallTime {
+pub(crate) fn now() -> WallTime {
     let since = SystemTime::now().duration_since(UNIX_EPOCH);
     let ms = since.unwrap_or_default().as_millis();
     WallTime(u64::try_from(ms).unwrap_or(u64::MAX))

@@ -20,7 +20,7 @@ use super::process::{CURRENT_EXE, is_current_exe};
 use super::store::BinaryStore;
 
 /// The first argument of a watcher.
-pub const WATCH_TRIAL: &str = "watch-trial";
+pub(crate) const WATCH_TRIAL: &str = "watch-trial";
 /// Extra time before the kill, so that a working binary can roll back by itself.
 const GRACE: Millis = Millis(10_000);
 /// Interval between checks.
@@ -42,7 +42,7 @@ pub(super) fn start(data_dir: &Path, timeout: Millis) -> Result<()> {
 
 /// Kills the parent if it is still on trial after `millis`. `start_log` is called only then, before
 /// the kill is logged.
-pub fn watch_trial(
+pub(crate) fn watch_trial(
     data_dir: &Path,
     parent: &OsStr,
     millis: &OsStr,

@@ -123,7 +123,7 @@ impl BinaryStore {
 ///
 /// # Errors
 /// The file cannot be read.
-pub fn digest_of(path: &Path) -> io::Result<(Digest, u64)> {
+pub(crate) fn digest_of(path: &Path) -> io::Result<(Digest, u64)> {
     let mut file = File::open(path)?;
     let (mut digester, mut buffer) = (Digester::default(), vec![0; 256 << 10]);
     loop {

@@ -28,7 +28,7 @@ const REAP_INTERVAL: Duration = Duration::from_secs(2);
 
 /// A shared handle to this process's upgrade state.
 #[derive(Debug, Clone)]
-pub struct RunningBinary {
+pub(crate) struct RunningBinary {
     pub(super) store: BinaryStore,
     data_dir: PathBuf,
     path: PathBuf,
@@ -42,7 +42,7 @@ impl RunningBinary {
     ///
     /// # Errors
     /// A thread cannot be started, or the executable's path is unknown.
-    pub fn enter(data_dir: &Path) -> Result<Self> {
+    pub(crate) fn enter(data_dir: &Path) -> Result<Self> {
         let running = Self {
             store: BinaryStore::new(data_dir),
             data_dir: data_dir.to_owned(),
@@ -98,7 +98,7 @@ impl RunningBinary {
     ///
     /// # Errors
     /// The record cannot be written.
-    pub fn forget(data_dir: &Path) -> Result<()> {
+    pub(crate) fn forget(data_dir: &Path) -> Result<()> {
         BinaryStore::new(data_dir).clear()
     }
 
@@ -107,7 +107,7 @@ impl RunningBinary {
     ///
     /// # Errors
     /// The error in `ended`, or a failure to execute.
-    pub fn leave(&self, ended: Result<Option<ReplacementOrder>>) -> Result<()> {
+    pub(crate) fn leave(&self, ended: Result<Option<ReplacementOrder>>) -> Result<()> {
         match ended {
             Ok(None) => Ok(()),
             Ok(Some(order)) => Err(self.exec_new_binary(&order)),
@@ -119,7 +119,7 @@ impl RunningBinary {
     }
 
     /// Executes this binary again, keeping the PID and the arguments. Returns only on failure.
-    pub fn restart(&self) -> anyhow::Error {
+    pub(crate) fn restart(&self) -> anyhow::Error {
         // A package upgrade may have replaced the file.
         exec(if is_current_exe(&self.path) {
             &self.path

@@ -23,14 +23,14 @@ use serde::Deserialize;
 use serde_json::{Value, json};
 use tokio::net::TcpListener;
 
-use crate::discovery::is_loopback;
-use crate::error::WebError;
-use crate::upstream::Upstream;
+use super::discovery::is_loopback;
+use super::error::WebError;
+use super::upstream::Upstream;
 
 const USE_LINK: &str = "open the latest link that `kelson ui` printed";
 
 /// A proxy from loopback to a cluster.
-pub struct Proxy {
+pub(crate) struct Proxy {
     upstream: Upstream,
     key: Secret,
     code: Mutex<Secret>,
@@ -42,7 +42,7 @@ impl Proxy {
     ///
     /// # Errors
     /// The system has no random numbers.
-    pub fn new(
+    pub(crate) fn new(
         cluster: Address,
         code: Secret,
         on_code: impl Fn(&Secret) + Send + Sync + 'static,
@@ -59,7 +59,7 @@ impl Proxy {
     ///
     /// # Errors
     /// The listener fails.
-    pub async fn serve(self, listener: TcpListener) -> io::Result<()> {
+    pub(crate) async fn serve(self, listener: TcpListener) -> io::Result<()> {
         let methods = async || Json(json!({"proxy": true, "issuer": null}));
         let router = Router::new()
             .route("/ui/auth/methods", get(methods))

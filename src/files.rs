@@ -11,7 +11,7 @@ use anyhow::{Context as _, Result, bail};
 ///
 /// # Errors
 /// The file cannot be written.
-pub fn replace(path: &Path, content: &[u8]) -> Result<()> {
+pub(crate) fn replace(path: &Path, content: &[u8]) -> Result<()> {
     kelson_atomic_file::replace(path, content, kelson_atomic_file::Mode::Preserve)
         .with_context(|| format!("cannot write {}", path.display()))
 }
@@ -20,7 +20,7 @@ pub fn replace(path: &Path, content: &[u8]) -> Result<()> {
 ///
 /// # Errors
 /// The directory cannot be created.
-pub fn create_private_dir(path: &Path) -> Result<()> {
+pub(crate) fn create_private_dir(path: &Path) -> Result<()> {
     let mut builder = std::fs::DirBuilder::new();
     builder.recursive(true).mode(0o700);
     let made = builder.create(path);
@@ -31,7 +31,7 @@ pub fn create_private_dir(path: &Path) -> Result<()> {
 ///
 /// # Errors
 /// When it cannot be read, or is longer.
-pub fn read_bounded(path: &Path, limit: u64) -> Result<Vec<u8>> {
+pub(crate) fn read_bounded(path: &Path, limit: u64) -> Result<Vec<u8>> {
     let mut content = Vec::new();
     let read = File::open(path)
         .and_then(|file| file.take(limit.saturating_add(1)).read_to_end(&mut content))

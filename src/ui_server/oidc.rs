@@ -16,9 +16,9 @@ use serde::Deserialize;
 use serde_json::{Value, json};
 use tokio::sync::Semaphore;
 
-use crate::assets::Bundle;
-use crate::discovery::{Discovery, MAX_RESPONSE, Provider, TIMEOUT};
-use crate::error::WebError;
+use super::assets::Bundle;
+use super::discovery::{Discovery, MAX_RESPONSE, Provider, TIMEOUT};
+use super::error::WebError;
 
 const MAX_CONCURRENT_LOGINS: usize = 16;
 const MAX_BODY: usize = 16 << 10;
@@ -26,13 +26,13 @@ const CALLBACK: &str = "/ui/callback";
 
 /// The cluster's registration with its identity provider.
 #[derive(Debug)]
-pub struct OidcClient {
+pub(crate) struct OidcClient {
     /// The issuer URL.
-    pub issuer: String,
+    pub(crate) issuer: String,
     /// The client ID, which is the audience of ID tokens.
-    pub id: String,
+    pub(crate) id: String,
     /// The client secret, unless it is a public client.
-    pub secret: Option<Secret>,
+    pub(crate) secret: Option<Secret>,
 }
 
 struct Login {
@@ -42,7 +42,7 @@ struct Login {
 }
 
 /// The routes that a member serves without authentication. `client` returns the current settings.
-pub fn member_routes(
+pub(crate) fn member_routes(
     bundle: Bundle,
     client: impl Fn() -> Option<OidcClient> + Send + Sync + 'static,
 ) -> Router {

@@ -17,8 +17,7 @@ mod store;
 mod upgrader;
 mod watchdog;
 
-pub use process::RunningBinary;
-pub use started_binary::StartedBinary;
-pub use store::digest_of;
-pub use upgrader::{BinaryInfo, UpgradeTrigger, Upgrader};
-pub use watchdog::{WATCH_TRIAL, watch_trial};
+pub(crate) use process::RunningBinary;
+pub(crate) use store::digest_of;
+pub(crate) use upgrader::{BinaryInfo, UpgradeTrigger, Upgrader};
+pub(crate) use watchdog::{WATCH_TRIAL, watch_trial};

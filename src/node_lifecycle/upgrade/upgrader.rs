@@ -27,7 +27,7 @@ use tokio::time::{sleep, timeout};
 use super::process::{CURRENT_EXE, RunningBinary};
 use super::started_binary::StartedBinary;
 use super::store::digest_of;
-use crate::renewal::node_client;
+use crate::node_lifecycle::renewal::node_client;
 
 const REPLACEMENT: &str = "/v1/cluster/replacement";
 /// Polling interval while this node is being upgraded.
@@ -42,15 +42,15 @@ const MAX_OUTPUT_BYTES: u64 = 4 << 10;
 /// What a binary reports about itself in a test run.
 #[derive(Debug, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
-pub struct BinaryInfo {
+pub(crate) struct BinaryInfo {
     /// Its release version.
-    pub version: String,
+    pub(crate) version: String,
     /// The cluster versions that it supports.
-    pub supports: Supports,
+    pub(crate) supports: Supports,
 }
 
 /// How a node learns, without polling, that it is due for an upgrade.
-pub enum UpgradeTrigger {
+pub(crate) enum UpgradeTrigger {
     /// A member watches its own state.
     Member(MemberId, watch::Receiver<State>),
     /// An agent gets a flag with its lease renewal.
@@ -100,15 +100,15 @@ impl From<io::Error> for PrepareError {
 }
 
 /// The upgrade loop of a node that has a pinned signer.
-pub struct Upgrader {
+pub(crate) struct Upgrader {
     running: RunningBinary,
     directory: TrustDirectory,
     signer: PinnedSigner,
     kernel: Dialer,
     /// The digest of the running binary.
-    pub current_digest: Digest,
+    pub(crate) current_digest: Digest,
     /// A newer binary that started this one, until the cluster has said whether it may run.
-    pub newer: Option<StartedBinary>,
+    pub(crate) newer: Option<StartedBinary>,
     /// The order whose binary is ready.
     prepared: Option<ReplacementOrder>,
 }
@@ -118,7 +118,11 @@ impl Upgrader {
     ///
     /// # Errors
     /// The signer or the running executable cannot be read.
-    pub fn new(running: &RunningBinary, data_dir: &Path, kernel: &Dialer) -> Result<Option<Self>> {
+    pub(crate) fn new(
+        running: &RunningBinary,
+        data_dir: &Path,
+        kernel: &Dialer,
+    ) -> Result<Option<Self>> {
         let directory = TrustDirectory::new(data_dir);
         let Some(signer) = directory.signer()? else {
             return Ok(None);
@@ -140,7 +144,7 @@ impl Upgrader {
     ///
     /// *Guarantees:* an order is returned only right after a quorum has confirmed it. *Caveats:* a
     /// node that is not due does not poll.
-    pub async fn run(this: Option<Self>, mut trigger: UpgradeTrigger) -> ReplacementOrder {
+    pub(crate) async fn run(this: Option<Self>, mut trigger: UpgradeTrigger) -> ReplacementOrder {
         let Some(mut this) = this else {
             return std::future::pending().await;
         };

@@ -12,7 +12,7 @@ use kelson_api_client::Address;
 use kelson_model::tunnel::PROTOCOL;
 use tokio::sync::Mutex;
 
-use crate::error::WebError;
+use super::error::WebError;
 
 /// The shortest time between two runs of the credentials' token command.
 const REFRESH_INTERVAL: Duration = Duration::from_secs(30);

@@ -16,7 +16,7 @@ use flate2::bufread::GzEncoder;
 use kelson_trust::Secret;
 use tokio::sync::OnceCell;
 
-use crate::error::WebError;
+use super::error::WebError;
 
 const INDEX: &str = "index.html";
 /// Vite puts a content hash into the name of each file in this folder.
@@ -28,7 +28,7 @@ const POLICY: &str = "default-src 'none'; script-src 'self'; connect-src 'self';
 
 /// The built front end.
 #[derive(Debug)]
-pub enum Bundle {
+pub(crate) enum Bundle {
     /// Relative paths and contents.
     Embedded(&'static [(&'static str, &'static [u8])]),
     /// A build on disk, which is read on every request.

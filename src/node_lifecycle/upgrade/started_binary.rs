@@ -9,9 +9,9 @@ pub(super) const VARIABLE: &str = "KELSON_STARTED_BINARY";
 
 /// A binary that has executed the one installed through git.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct StartedBinary {
+pub(crate) struct StartedBinary {
     /// Its release version.
-    pub version: String,
+    pub(crate) version: String,
     pub(super) path: PathBuf,
 }
 
