@@ -231,7 +231,7 @@ async fn a_component_on_probation_is_degraded_while_later_turns_abort() {
     until("a turn on probation", async || is(Health::Healthy)).await;
     host.is_broken.store(true, Ordering::Relaxed);
     accept(&kernel, vec![workload(key("Bird", "wren"))]).await;
-    until("a void turn is told", async || is(Health::Degraded)).await;
+    until("an aborted turn is reported", async || is(Health::Degraded)).await;
     host.is_broken.store(false, Ordering::Relaxed);
     until("a turn counts again", async || is(Health::Healthy)).await;
 }

@@ -407,7 +407,7 @@ fn reset_ends_the_pause(cluster: &Cluster) {
                 return Ok(Look::Found(()));
             }
         }
-        Ok(Look::NotYet(format!("{before} void turns in a row")))
+        Ok(Look::NotYet(format!("{before} aborted turns in a row")))
     });
     fell.unwrap();
 }

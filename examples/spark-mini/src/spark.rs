@@ -13,7 +13,7 @@ use crate::plan::{Block, Plan, Said};
 
 /// The slot of the driver; workers have those behind it.
 const DRIVER: u32 = 0;
-/// The longest message, as the treaty has it.
+/// The longest message, as the scheduler API defines it.
 const MESSAGE_BYTES: usize = 4096;
 /// Bytes that are kept of the words of a failure.
 const FAILURE_BYTES: usize = 500;

@@ -485,7 +485,7 @@ async fn only_a_stopped_log_ends_the_loop() {
 async fn a_turn_that_the_cluster_version_cannot_encode_pauses_only_its_seat() {
     let world = World::begin(|request, before| Ok(changing_status(request, before)));
     let unknown = crate::storage::codec::CodecError::from(CodecError::NotYet {
-        what: "a new wish",
+        what: "a new operation",
         since: 9,
         version: 1,
     });

@@ -103,14 +103,14 @@ pub async fn run_component_loader(kernel: Kernel) {
     let mut view = ThrottledWatch::new(kernel.watch());
     let permits = std::thread::available_parallelism().map_or(MIN_CONCURRENCY, usize::from);
     let permits = Arc::new(Semaphore::new(permits.max(MIN_CONCURRENCY)));
-    let in_the_box = built_ins(&kernel);
+    let embedded = built_ins(&kernel);
     let (mut known, mut wanted) = (None, BTreeSet::new());
     // Whether each is still being loaded.
     let mut started: BTreeMap<ComponentRef, bool> = BTreeMap::new();
     let mut loading: JoinSet<(ComponentRef, bool)> = JoinSet::new();
     // The first built-in scheduler serves most workloads, so the other built-in ones leave it the
     // processors until its first attempt has ended.
-    let mut deferred = in_the_box.get(1..).unwrap_or_default();
+    let mut deferred = embedded.get(1..).unwrap_or_default();
     loop {
         let state = view.latest();
         // Most states differ in tasks only, and there may be a thousand in a second.
@@ -122,7 +122,7 @@ pub async fn run_component_loader(kernel: Kernel) {
         ));
         if newest != known {
             known = newest;
-            wanted = in_the_box.iter().cloned().collect();
+            wanted = embedded.iter().cloned().collect();
             wanted.extend(active(&state));
             wanted.extend(desired(&state));
             let components = wanted.iter().map(|named| named.component.clone());
@@ -157,7 +157,7 @@ pub async fn run_component_loader(kernel: Kernel) {
                 Err(error) => warn!(%error, "finished loading a component"),
             },
         }
-        if in_the_box.first().and_then(|first| started.get(first)) != Some(&true) {
+        if embedded.first().and_then(|first| started.get(first)) != Some(&true) {
             deferred = &[];
         }
     }

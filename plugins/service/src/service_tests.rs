@@ -453,7 +453,7 @@ fn an_offer_for_an_older_generation_is_declined() {
     assert_eq!(world.demand[0].generation, 1);
     world.commit(200, &spec(2, 1, 0));
     let asked = world.turn();
-    assert!(asked.launches.is_empty(), "launching would void the turn");
+    assert!(asked.launches.is_empty(), "launching would abort the turn");
     assert_eq!(world.demand[0].generation, 2);
     world.run();
     assert!(world.live().all(|task| task.template_id == 200));

@@ -59,7 +59,7 @@ fn seat(name: &str) -> SeatId {
 }
 
 #[test]
-fn a_turn_that_is_void_leaves_nothing_behind() {
+fn an_aborted_turn_leaves_nothing_behind() {
     for (name, kind) in [
         ("endless-loop", "Loop"),
         ("memory-hog", "Hog"),
@@ -83,7 +83,7 @@ fn a_turn_that_is_void_leaves_nothing_behind() {
 fn a_turn_that_asks_for_too_much_counts_as_far_as_it_goes_and_a_flood_is_slowed() {
     let cluster = beside("too-many-operations", "Flood");
     let seat = &cluster.state.seats[&seat("too-many-operations")];
-    // After one second, then 2, 4, 8, 16 and 32, as after turns that are void.
+    // After one second, then 2, 4, 8, 16 and 32, as after aborted turns.
     assert!((1..=6).contains(&seat.turn_no), "{} turns", seat.turn_no);
     let pause = &cluster.memory().pauses()[&seat.id];
     assert_eq!(u64::from(pause.failures), seat.turn_no);

@@ -397,7 +397,7 @@ fn a_job_follows_others_as_their_ends_say_and_gets_their_outputs() {
 }
 
 #[test]
-fn the_last_words_of_a_task_count_though_the_turn_that_shows_them_with_its_end_is_void() {
+fn the_final_messages_of_a_task_count_though_the_turn_that_shows_them_is_aborted() {
     let world = &mut World::new(Way::Warm, 1);
     let next = json!({"after": [{"workload": JOB, "outputs": ["ROWS"]}]});
     world.commit(&[(JOB, &json!({})), ("Job/next", &next)]);

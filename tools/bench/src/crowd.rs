@@ -122,7 +122,7 @@ impl Crowd {
         };
         match apply(&mut self.state, index, &entry) {
             Reply::Refused(refusal) => bail!("{refusal}"),
-            Reply::Void { reason } => bail!("a turn is void: {reason}"),
+            Reply::Void { reason } => bail!("a turn was aborted: {reason}"),
             Reply::Counted { refusals, .. } if !refusals.is_empty() => {
                 bail!("the turn was refused something: {refusals:?}")
             }

@@ -29,8 +29,8 @@ impl Spec for Farm {
     }
 
     fn hear(workload: u64, turn: &mut Turn<'_>, said: &[Message]) {
-        let wish = |it: &Message| Some((it.task, it.body.get("workers")?.as_u64()?));
-        if let Some((task, workers)) = said.iter().rev().find_map(wish)
+        let request = |it: &Message| Some((it.task, it.body.get("workers")?.as_u64()?));
+        if let Some((task, workers)) = said.iter().rev().find_map(request)
             && turn.read.kept(workload, "master") == Ok(Some(task))
         {
             turn.keep(workload, "wish", &(task, workers));
@@ -74,11 +74,11 @@ impl Spec for Farm {
             return Ok(());
         };
         work.keep("master", &master.id);
-        let wish = work
+        let request = work
             .kept::<(u64, u64)>("wish")?
             .filter(|(task, _)| *task == master.id);
         let most = self.max_workers.unwrap_or(self.workers);
-        let wanted = wish
+        let wanted = request
             .map_or(self.workers, |(_, it)| it.try_into().unwrap_or(most))
             .min(most);
         // Workers that are older than the master know another one.

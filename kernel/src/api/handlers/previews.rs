@@ -328,7 +328,7 @@ mod tests {
             |of: &Value| json!({"workload": of, "task": "a.0", "agent": "agt_1", "generation": 1});
         let status =
             json!({"workload": vault, "health": "Degraded", "rollout": "complete", "message": ""});
-        let waits = |of: &Value| json!({"workload": of, "reason": "MakesRoom", "message": "bank/vault gives way"});
+        let waits = |of: &Value| json!({"workload": of, "reason": "MakesRoom", "message": "bank/vault is preempted"});
         let first = json!({"step": 1, "launches": [], "stops": [stop], "statuses": [status]});
         let second = json!({"step": 2, "launches": [launch(&web), launch(&vault)], "stops": []});
         let preview = json!({"index": 1, "truncated": false, "steps": [first, second],

@@ -25,7 +25,7 @@ form!(RefusalRow { group, subject, reason as UnhashedName, details since 2 });
 form!(RefusalDetails { kind, code, slot });
 
 numbers!(Placement, "placement" { 0 = Spread, 1 = Pack });
-numbers!(RefusedOp, "refused wish" {
+numbers!(RefusedOp, "refused operation" {
     0 = Several, 1 = Launch, 2 = Kill, 3 = Forget, 4 = SetStatus, 5 = SetGoodGeneration,
     6 = Quarantine, 7 = Note, 8 = Demand, 9 = Write, 10 = Reply, 11 = Send,
 });

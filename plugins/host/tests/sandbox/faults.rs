@@ -7,7 +7,7 @@ use crate::bench::{Bench, View, notes, request, seat, workload};
 use kelson_model::quantity::Bytes;
 use kelson_scheduler_api::{SchedulerHost, SeatRows, TurnError};
 
-/// Runs a turn that must be void, between two turns of a neighbour that stays warm.
+/// Runs a turn that must be aborted, between two turns of a neighbour that stays warm.
 fn fault_beside_a_neighbour(bench: &Bench, script: &str) -> TurnError {
     let mut good = request("turn turns");
     good.seat = seat("neighbour");
@@ -262,7 +262,7 @@ fn what_a_turn_says_beyond_an_entry_is_not_noted_and_the_next_turn_begins_again(
 }
 
 #[test]
-fn the_lines_of_a_void_turn_are_kept_with_the_reason() {
+fn the_lines_of_an_aborted_turn_are_kept_with_the_reason() {
     let bench = Bench::new();
     let mut bad = request("turn log 3\nturn loop");
     bad.seat = seat("bad");

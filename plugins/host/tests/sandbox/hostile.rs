@@ -131,7 +131,7 @@ fn illegal_launch() {
 
 #[test]
 fn someone_elses_task_is_for_the_kernel_to_refuse() {
-    // The sandbox does not know whose a task is; the wishes arrive and are refused one by one.
+    // The sandbox does not know whose a task is; the operations arrive and are each refused.
     let outcome = beside_birds("kelson-test-someone-elses-task").unwrap();
     assert_eq!(outcome.operations.len(), 2_001);
 }

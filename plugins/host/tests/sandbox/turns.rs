@@ -1,4 +1,4 @@
-//! Turns: what a scheduler sees, what becomes of its wishes, and what makes a turn void.
+//! Turns: what a scheduler sees, what becomes of its operations, and what aborts a turn.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -218,7 +218,7 @@ fn tables_come_in_pages() {
 }
 
 #[test]
-fn every_wish_arrives() {
+fn every_operation_arrives() {
     let bench = Bench::new();
     let script = "turn launch 5 1 1 0 2 0\nturn kill 5 9 3\nturn forget 0 8\nturn status 0 1 4 2 2 RolledBack back_to_3\n\
         turn good 0 1 3\nturn quarantine 0 1 4 unhealthy\nturn demand 3 1 1 0 2 1\nturn wake 900\nturn wake 800\nturn wake 850\n\
@@ -431,7 +431,7 @@ fn a_framework_can_lower_its_limits() {
 }
 
 #[test]
-fn wishes_outside_a_turn_trap() {
+fn operations_outside_a_turn_trap() {
     let bench = Bench::new();
     for script in [
         "restore set 0 a b",

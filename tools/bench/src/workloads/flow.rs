@@ -335,7 +335,7 @@ impl Flow {
             reply
         });
         if let Reply::Void { reason } = &reply {
-            bail!("a turn is void: {reason}");
+            bail!("a turn was aborted: {reason}");
         }
         if let Reply::Refused(refusal) = &reply {
             bail!("{refusal}");

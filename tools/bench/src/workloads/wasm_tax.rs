@@ -60,7 +60,7 @@ impl SchedulerHost for Host {
         };
         *self.turns.lock() += took;
         self.is_spoilt.fetch_or(outcome.is_err(), Ordering::Relaxed);
-        outcome.inspect_err(|fault| eprintln!("a turn is void: {fault}"))
+        outcome.inspect_err(|fault| eprintln!("a turn was aborted: {fault}"))
     }
 
     fn load(
@@ -141,7 +141,10 @@ pub(super) fn main() -> Result<()> {
         } else {
             &mut sandboxed
         };
-        ensure!(!host.is_spoilt.load(Ordering::Relaxed), "a turn was void");
+        ensure!(
+            !host.is_spoilt.load(Ordering::Relaxed),
+            "a turn was aborted"
+        );
         whole.push(took?);
         turns.push(*host.turns.lock());
     }

@@ -142,7 +142,7 @@ impl Scene {
             for task in &claim.leaving {
                 let task = world.seen(*task);
                 let own = world.state.priority_of(task.workload(), task.template());
-                prop_assert!(own < rank, "{own} gives way to {rank}");
+                prop_assert!(own < rank, "{own} is preempted for {rank}");
                 prop_assert!(own.is_revocable() || preempts, "nobody allowed it");
                 self.notified.insert(task.id());
             }

@@ -543,11 +543,7 @@ fn a_refusal_is_stored_with_its_numeric_details() {
     };
     assert_eq!(counted(commit(&mut world, turn)).len(), 5);
     let kept = &world.state.seats[&seat("default")].refusals;
-    let details = |wish, code, slot| RefusalDetails {
-        kind: wish,
-        code,
-        slot,
-    };
+    let details = |kind, code, slot| RefusalDetails { kind, code, slot };
     assert_eq!(
         kept.iter().map(|row| row.details).collect::<Vec<_>>(),
         [
