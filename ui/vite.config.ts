@@ -7,7 +7,7 @@ import { xtermCsp } from "./build/xtermCsp.ts";
 export default defineConfig({
   base: "/ui/",
   plugins: [xtermCsp(), fontLicense("licenses.txt")],
-  // The server replaces this placeholder in each response: see ui/server/src/assets.rs.
+  // The server replaces this placeholder in each response: see src/ui_server/assets.rs.
   html: { cspNonce: "KELSON_CSP_NONCE" },
   resolve: { alias: { "@": fileURLToPath(new URL("./src", import.meta.url)) } },
   server: {

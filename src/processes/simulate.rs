@@ -296,7 +296,7 @@ fn is_real(agent: &AgentView) -> bool {
 /// Waits for a simulated agent to attach.
 ///
 /// # Errors
-/// The kernel has not cordoned it, as one of an older release would not.
+/// The kernel has not cordoned it.
 async fn ensure_cordoned(client: &Client, name: &str) -> Result<()> {
     let begun = Instant::now();
     while begun.elapsed() < ATTACH_TIMEOUT {

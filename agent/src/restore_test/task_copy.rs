@@ -264,7 +264,7 @@ pub(super) async fn last_output(launcher: &Arc<Launcher>) -> String {
             file.seek(SeekFrom::Start(start)).ok()?;
             let mut end = Vec::new();
             file.take(READ_BYTES).read_to_end(&mut end).ok()?;
-            let line = last_line(&redact(&end, secrets()));
+            let line = tail_as_one_line(&redact(&end, secrets()));
             (!line.is_empty()).then(|| format!("; {stream}: {line}"))
         });
         String::from_iter(ends)
@@ -272,7 +272,7 @@ pub(super) async fn last_output(launcher: &Arc<Launcher>) -> String {
     spawn_blocking(read).await.unwrap_or_default()
 }
 
-fn last_line(text: &str) -> String {
+fn tail_as_one_line(text: &str) -> String {
     let words = text.split(|it: char| it.is_whitespace() || it.is_control());
     let mut line = Vec::from_iter(words.filter(|it| !it.is_empty())).join(" ");
     if line.len() > SHOWN_BYTES {

@@ -1,6 +1,6 @@
 import { ApiError, apiFetch } from "@/api/client";
 
-/** The login endpoints of `ui/server/src`, which are private to the UI and not part of the API. */
+/** The login endpoints of `src/ui_server`, which are private to the UI and not part of the API. */
 interface Responses {
   methods: { proxy: boolean; issuer: string | null };
   "oidc/config": { authorizationEndpoint: string; clientId: string; scope: string };

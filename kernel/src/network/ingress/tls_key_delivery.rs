@@ -43,8 +43,7 @@ pub(super) enum Origin {
 }
 
 impl Origin {
-    /// The stored certificates of a Route's hosts by age, and then its secret. An older ingress
-    /// keeps only the last.
+    /// The stored certificates of a Route's hosts by age, and then its secret.
     fn of(issued: &Issued<'_>, route: &ObjectKey, spec: &RouteSpec) -> Vec<Self> {
         let secret = Self::secret(route, spec);
         let copy = secret.as_ref().map(|it| acme::secret_source(&it.1));
