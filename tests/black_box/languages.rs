@@ -249,7 +249,7 @@ fn rust_goes_from_an_empty_folder_to_a_cluster_and_its_example_is_certified() {
         "kind       MyKind: count",
         &format!("digest     sha256:{digest}size  "),
         "limits     memory 64Mi, operations 10000",
-        "imports    kelson:scheduler/outcome@0.1.1",
+        "imports    kelson:scheduler/outcome@0.1.2",
     ] {
         assert!(inspected.contains(line), "{line}: {inspected}");
     }

@@ -28,8 +28,23 @@ const ALLOWED_IMPORTS: [&str; 6] = [
 
 /// Linked code from which instances are created.
 pub(crate) enum Code {
-    Component(FrameworkPre<Sandbox>),
+    Component {
+        pre: FrameworkPre<Sandbox>,
+        imports_slot_plan: bool,
+    },
     Native(Arc<dyn Native>),
+}
+
+impl Code {
+    /// Whether it can call `tables.slot-plan`.
+    pub(crate) fn plans_slots(&self) -> bool {
+        match self {
+            Self::Component {
+                imports_slot_plan, ..
+            } => *imports_slot_plan,
+            Self::Native(_) => true,
+        }
+    }
 }
 
 /// A linked scheduler and its description.
@@ -95,9 +110,21 @@ pub(crate) fn link(engine: &Engine, component: &Component) -> Result<Code, Compo
     let mut linker: Linker<Sandbox> = Linker::new(engine);
     Framework::add_to_linker::<_, HasSelf<_>>(&mut linker, |sandbox| sandbox).map_err(forbidden)?;
     let pre = linker.instantiate_pre(component).map_err(forbidden)?;
-    FrameworkPre::new(pre)
-        .map(Code::Component)
-        .map_err(|error| ComponentLoadError::MissingExport(explain(&error)))
+    let pre = FrameworkPre::new(pre)
+        .map_err(|error| ComponentLoadError::MissingExport(explain(&error)))?;
+    Ok(Code::Component {
+        pre,
+        imports_slot_plan: imports_function(engine, component, "slot-plan"),
+    })
+}
+
+/// Whether one of the imported interfaces has this function.
+fn imports_function(engine: &Engine, component: &Component, function: &str) -> bool {
+    let component_type = component.component_type();
+    component_type.imports(engine).any(|(_, import)| {
+        matches!(import.ty, ComponentItem::ComponentInstance(interface)
+            if interface.get_export(engine, function).is_some())
+    })
 }
 
 /// Rejects a component of the first scheduler API, which exports `describe` instead of `ask`.

@@ -43,7 +43,7 @@ impl Guest {
         budget: Budget,
     ) -> Result<Self, TurnError> {
         match code {
-            Code::Component(pre) => Self::instantiate(engine, pre, sandbox, budget),
+            Code::Component { pre, .. } => Self::instantiate(engine, pre, sandbox, budget),
             Code::Native(it) => Ok(Self::Native(Box::new(NativeInstance::start(it, sandbox)))),
         }
     }

@@ -7,6 +7,7 @@ use kelson_model::framework::{Limits, LogLevel};
 use kelson_model::id::Digest;
 use kelson_model::time::ClusterTime;
 use kelson_scheduler_api::{Op, SeatRows, TurnError, TurnOutcome, TurnRequest};
+use kelson_sdk::Cluster;
 use wasmtime::Engine;
 
 use crate::clock::Clock;
@@ -16,6 +17,7 @@ use crate::limits;
 use crate::outcome::Outcome;
 use crate::question::{Question, UNKNOWN, query_arguments};
 use crate::sandbox::{Call, OutputSize, Sandbox};
+use crate::slot_rows;
 use crate::state::State;
 use crate::tables::{Tables, UnknownValues};
 use crate::text;
@@ -61,8 +63,10 @@ impl Instance {
         limits: &Limits,
         budget: Budget,
     ) -> Result<Self, TurnError> {
+        let mut sandbox = Sandbox::new(limits);
+        sandbox.slot_rows = code.plans_slots().then(Cluster::default);
         Ok(Self {
-            guest: Guest::start(engine, code, Sandbox::new(limits), budget)?,
+            guest: Guest::start(engine, code, sandbox, budget)?,
             limits: limits.clone(),
             restored_rows: 0,
             is_full: false,
@@ -211,6 +215,9 @@ impl Instance {
     fn prepare_inputs(&mut self, request: &TurnRequest, rows: SeatRows) {
         let sandbox = self.guest.sandbox();
         sandbox.memory.set_view(Some(Arc::clone(&request.view)));
+        if let Some(cluster) = &mut sandbox.slot_rows {
+            slot_rows::update(cluster, &rows, request.view.as_ref());
+        }
         sandbox.tables = Tables {
             rows,
             view: Some(Arc::clone(&request.view)),

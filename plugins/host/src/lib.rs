@@ -48,6 +48,8 @@ mod run_fields;
 mod runtime_fields;
 mod sandbox;
 mod seats;
+mod slot_rows;
+mod slots;
 mod standby;
 mod state;
 mod storage_fields;

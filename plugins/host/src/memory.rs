@@ -54,6 +54,11 @@ impl MemoryLimit {
         self.for_rows = None;
     }
 
+    /// Whether `bytes` are within the limit. It counts the seat's rows only if necessary.
+    pub(crate) fn allows(&mut self, bytes: usize) -> bool {
+        bytes <= self.bytes || bytes <= self.allowed()
+    }
+
     /// The current limit, in bytes.
     pub(crate) fn allowed(&mut self) -> usize {
         let rows = || self.view.as_ref().map_or(0, |view| view.row_count());

@@ -25,10 +25,12 @@ impl Meter {
     /// Charges one call that moves about `bytes`.
     pub(crate) fn charge(&mut self, bytes: usize) -> Result<(), ApiViolation> {
         let bytes = u64::try_from(bytes).unwrap_or(u64::MAX);
-        self.used = self
-            .used
-            .saturating_add(CALL_COST)
-            .saturating_add(bytes / BYTES_PER_UNIT);
+        self.charge_units(CALL_COST + bytes / BYTES_PER_UNIT)
+    }
+
+    /// Charges work other than copying.
+    pub(crate) fn charge_units(&mut self, units: u64) -> Result<(), ApiViolation> {
+        self.used = self.used.saturating_add(units);
         if self.used > self.budget {
             return Err(ApiViolation::OutOfWork);
         }

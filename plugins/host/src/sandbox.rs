@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use kelson_model::framework::Limits;
 use kelson_scheduler_api::turn_size::TURN_BYTES;
+use kelson_sdk::Cluster;
 
 use crate::call_error::ApiViolation;
 use crate::clock::Clock;
@@ -107,6 +108,8 @@ pub(crate) struct Sandbox {
     /// The limits that a Framework can set.
     pub(crate) limits: Limits,
     pub(crate) tables: Tables,
+    /// All rows delivered so far, if the guest can call `tables.slot-plan`.
+    pub(crate) slot_rows: Option<Cluster>,
     pub(crate) unknown: UnknownValues,
     pub(crate) outcome: Outcome,
     pub(crate) state: State,
@@ -125,6 +128,7 @@ impl Sandbox {
             call: Call::Start,
             limits: limits.clone(),
             tables: Tables::default(),
+            slot_rows: None,
             unknown: UnknownValues(false),
             outcome: Outcome::default(),
             state: State::default(),

@@ -8,15 +8,17 @@ use kelson_model::task::{CheckState, TaskState};
 use kelson_scheduler_api::{
     Availability, CallRow, Endpoint, Message, Offer, RefusalRow, SeatRows, SeatView, Suitable,
 };
+use kelson_sdk::planning::Tally;
 
 use crate::bindings::tables::{
     AgentColumns, CallColumns, DeviceColumns, EndpointColumns, Host, MessageColumns, OfferColumns,
-    OfferDemandColumns, RefusalColumns, RefusalDetailColumns, ResourceColumns, SuitableColumns,
-    TaskColumns, VolumeColumns, WorkloadColumns,
+    OfferDemandColumns, RefusalColumns, RefusalDetailColumns, ResourceColumns, SlotPlanColumns,
+    SlotStatusColumns, SuitableColumns, TaskColumns, VolumeColumns, WorkloadColumns,
 };
 use crate::call_error::ApiViolation;
 use crate::limits;
 use crate::sandbox::Sandbox;
+use crate::slots::SlotRequest;
 
 /// The input tables of a call. Empty between calls and during `describe` and `validate`.
 #[derive(Default)]
@@ -30,6 +32,8 @@ pub(crate) struct Tables {
     pub(crate) config: Option<Arc<str>>,
     /// The names of custom resources, computed on first use.
     pub(crate) resources: Option<Vec<Arc<str>>>,
+    /// The workload of the last `slot-plan`, and the counts for its status.
+    pub(crate) slot_tally: Option<(u64, Tally)>,
 }
 
 impl Tables {
@@ -386,6 +390,40 @@ impl Host for Sandbox {
             agent: agent_column(&rows, |(agent, _)| *agent)?,
             suitable_flags,
         })
+    }
+
+    fn slot_plan(
+        &mut self,
+        workload: u64,
+        count: u32,
+        options: u32,
+        max_unavailable: u32,
+        max_surge: u32,
+        min_healthy: u64,
+        backoff_initial: u64,
+        backoff_factor: u32,
+        backoff_max: u64,
+    ) -> wasmtime::Result<SlotPlanColumns> {
+        self.plan_slots(&SlotRequest {
+            workload,
+            count,
+            options,
+            max_unavailable,
+            max_surge,
+            min_healthy,
+            backoff_initial,
+            backoff_factor,
+            backoff_max,
+        })
+    }
+
+    fn slot_status(
+        &mut self,
+        workload: u64,
+        waiting: u32,
+        shape: String,
+    ) -> wasmtime::Result<SlotStatusColumns> {
+        self.status_of_slots(workload, waiting, &shape)
     }
 
     fn offers(&mut self, number: u32) -> wasmtime::Result<OfferColumns> {

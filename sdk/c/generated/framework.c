@@ -3,189 +3,195 @@
 #include <stdlib.h>
 #include <string.h>
 
-// Imported Functions from `kelson:scheduler/tables@0.1.1`
+// Imported Functions from `kelson:scheduler/tables@0.1.2`
 
-__attribute__((__import_module__("kelson:scheduler/tables@0.1.1"), __import_name__("workloads")))
+__attribute__((__import_module__("kelson:scheduler/tables@0.1.2"), __import_name__("workloads")))
 extern void __wasm_import_kelson_scheduler_tables_workloads(int32_t, uint8_t *);
 
-__attribute__((__import_module__("kelson:scheduler/tables@0.1.1"), __import_name__("workload-spec")))
+__attribute__((__import_module__("kelson:scheduler/tables@0.1.2"), __import_name__("workload-spec")))
 extern void __wasm_import_kelson_scheduler_tables_workload_spec(int64_t, int64_t, uint8_t *);
 
-__attribute__((__import_module__("kelson:scheduler/tables@0.1.1"), __import_name__("workload-name")))
+__attribute__((__import_module__("kelson:scheduler/tables@0.1.2"), __import_name__("workload-name")))
 extern void __wasm_import_kelson_scheduler_tables_workload_name(int64_t, uint8_t *);
 
-__attribute__((__import_module__("kelson:scheduler/tables@0.1.1"), __import_name__("tasks")))
+__attribute__((__import_module__("kelson:scheduler/tables@0.1.2"), __import_name__("tasks")))
 extern void __wasm_import_kelson_scheduler_tables_tasks(int32_t, uint8_t *);
 
-__attribute__((__import_module__("kelson:scheduler/tables@0.1.1"), __import_name__("task-deadlines")))
+__attribute__((__import_module__("kelson:scheduler/tables@0.1.2"), __import_name__("task-deadlines")))
 extern void __wasm_import_kelson_scheduler_tables_task_deadlines(int32_t, uint8_t *);
 
-__attribute__((__import_module__("kelson:scheduler/tables@0.1.1"), __import_name__("task-end")))
+__attribute__((__import_module__("kelson:scheduler/tables@0.1.2"), __import_name__("task-end")))
 extern void __wasm_import_kelson_scheduler_tables_task_end(int64_t, uint8_t *);
 
-__attribute__((__import_module__("kelson:scheduler/tables@0.1.1"), __import_name__("task-endpoints")))
+__attribute__((__import_module__("kelson:scheduler/tables@0.1.2"), __import_name__("task-endpoints")))
 extern void __wasm_import_kelson_scheduler_tables_task_endpoints(uint8_t *, size_t, uint8_t *);
 
-__attribute__((__import_module__("kelson:scheduler/tables@0.1.1"), __import_name__("agents")))
+__attribute__((__import_module__("kelson:scheduler/tables@0.1.2"), __import_name__("agents")))
 extern void __wasm_import_kelson_scheduler_tables_agents(int32_t, uint8_t *);
 
-__attribute__((__import_module__("kelson:scheduler/tables@0.1.1"), __import_name__("agent-attributes")))
+__attribute__((__import_module__("kelson:scheduler/tables@0.1.2"), __import_name__("agent-attributes")))
 extern void __wasm_import_kelson_scheduler_tables_agent_attributes(int32_t, uint8_t *);
 
-__attribute__((__import_module__("kelson:scheduler/tables@0.1.1"), __import_name__("resource-names")))
+__attribute__((__import_module__("kelson:scheduler/tables@0.1.2"), __import_name__("resource-names")))
 extern void __wasm_import_kelson_scheduler_tables_resource_names(uint8_t *);
 
-__attribute__((__import_module__("kelson:scheduler/tables@0.1.1"), __import_name__("agent-resource")))
+__attribute__((__import_module__("kelson:scheduler/tables@0.1.2"), __import_name__("agent-resource")))
 extern void __wasm_import_kelson_scheduler_tables_agent_resource(int32_t, int32_t, uint8_t *);
 
-__attribute__((__import_module__("kelson:scheduler/tables@0.1.1"), __import_name__("agent-devices")))
+__attribute__((__import_module__("kelson:scheduler/tables@0.1.2"), __import_name__("agent-devices")))
 extern void __wasm_import_kelson_scheduler_tables_agent_devices(uint8_t *, size_t, uint8_t *, size_t, uint8_t *);
 
-__attribute__((__import_module__("kelson:scheduler/tables@0.1.1"), __import_name__("agent-device-ids")))
+__attribute__((__import_module__("kelson:scheduler/tables@0.1.2"), __import_name__("agent-device-ids")))
 extern void __wasm_import_kelson_scheduler_tables_agent_device_ids(uint8_t *, size_t, uint8_t *, size_t, uint8_t *);
 
-__attribute__((__import_module__("kelson:scheduler/tables@0.1.1"), __import_name__("volumes")))
+__attribute__((__import_module__("kelson:scheduler/tables@0.1.2"), __import_name__("volumes")))
 extern void __wasm_import_kelson_scheduler_tables_volumes(int64_t, int64_t, int32_t, int32_t, uint8_t *);
 
-__attribute__((__import_module__("kelson:scheduler/tables@0.1.1"), __import_name__("suitable-agents")))
+__attribute__((__import_module__("kelson:scheduler/tables@0.1.2"), __import_name__("suitable-agents")))
 extern void __wasm_import_kelson_scheduler_tables_suitable_agents(int64_t, int64_t, int32_t, int32_t, uint8_t *);
 
-__attribute__((__import_module__("kelson:scheduler/tables@0.1.1"), __import_name__("offers")))
+__attribute__((__import_module__("kelson:scheduler/tables@0.1.2"), __import_name__("slot-plan")))
+extern void __wasm_import_kelson_scheduler_tables_slot_plan(int64_t, int32_t, int32_t, int32_t, int32_t, int64_t, int64_t, int32_t, int64_t, uint8_t *);
+
+__attribute__((__import_module__("kelson:scheduler/tables@0.1.2"), __import_name__("slot-status")))
+extern void __wasm_import_kelson_scheduler_tables_slot_status(int64_t, int32_t, uint8_t *, size_t, uint8_t *);
+
+__attribute__((__import_module__("kelson:scheduler/tables@0.1.2"), __import_name__("offers")))
 extern void __wasm_import_kelson_scheduler_tables_offers(int32_t, uint8_t *);
 
-__attribute__((__import_module__("kelson:scheduler/tables@0.1.1"), __import_name__("offer-demands")))
+__attribute__((__import_module__("kelson:scheduler/tables@0.1.2"), __import_name__("offer-demands")))
 extern void __wasm_import_kelson_scheduler_tables_offer_demands(int32_t, uint8_t *);
 
-__attribute__((__import_module__("kelson:scheduler/tables@0.1.1"), __import_name__("refusals")))
+__attribute__((__import_module__("kelson:scheduler/tables@0.1.2"), __import_name__("refusals")))
 extern void __wasm_import_kelson_scheduler_tables_refusals(int32_t, uint8_t *);
 
-__attribute__((__import_module__("kelson:scheduler/tables@0.1.1"), __import_name__("refusal-details")))
+__attribute__((__import_module__("kelson:scheduler/tables@0.1.2"), __import_name__("refusal-details")))
 extern void __wasm_import_kelson_scheduler_tables_refusal_details(int32_t, uint8_t *);
 
-__attribute__((__import_module__("kelson:scheduler/tables@0.1.1"), __import_name__("calls")))
+__attribute__((__import_module__("kelson:scheduler/tables@0.1.2"), __import_name__("calls")))
 extern void __wasm_import_kelson_scheduler_tables_calls(int32_t, uint8_t *);
 
-__attribute__((__import_module__("kelson:scheduler/tables@0.1.1"), __import_name__("call-arguments")))
+__attribute__((__import_module__("kelson:scheduler/tables@0.1.2"), __import_name__("call-arguments")))
 extern void __wasm_import_kelson_scheduler_tables_call_arguments(int64_t, uint8_t *);
 
-__attribute__((__import_module__("kelson:scheduler/tables@0.1.1"), __import_name__("messages")))
+__attribute__((__import_module__("kelson:scheduler/tables@0.1.2"), __import_name__("messages")))
 extern void __wasm_import_kelson_scheduler_tables_messages(int32_t, uint8_t *);
 
-__attribute__((__import_module__("kelson:scheduler/tables@0.1.1"), __import_name__("config")))
+__attribute__((__import_module__("kelson:scheduler/tables@0.1.2"), __import_name__("config")))
 extern void __wasm_import_kelson_scheduler_tables_config(uint8_t *);
 
-// Imported Functions from `kelson:scheduler/outcome@0.1.1`
+// Imported Functions from `kelson:scheduler/outcome@0.1.2`
 
-__attribute__((__import_module__("kelson:scheduler/outcome@0.1.1"), __import_name__("launch")))
+__attribute__((__import_module__("kelson:scheduler/outcome@0.1.2"), __import_name__("launch")))
 extern void __wasm_import_kelson_scheduler_outcome_launch(uint8_t *, size_t, uint8_t *, size_t, uint8_t *, size_t, uint8_t *, size_t, uint8_t *, size_t, uint8_t *, size_t);
 
-__attribute__((__import_module__("kelson:scheduler/outcome@0.1.1"), __import_name__("launch-environment")))
+__attribute__((__import_module__("kelson:scheduler/outcome@0.1.2"), __import_name__("launch-environment")))
 extern void __wasm_import_kelson_scheduler_outcome_launch_environment(uint8_t *, size_t, uint8_t *, size_t, uint8_t *, size_t);
 
-__attribute__((__import_module__("kelson:scheduler/outcome@0.1.1"), __import_name__("launch-resources")))
+__attribute__((__import_module__("kelson:scheduler/outcome@0.1.2"), __import_name__("launch-resources")))
 extern void __wasm_import_kelson_scheduler_outcome_launch_resources(uint8_t *, size_t, uint8_t *, size_t, uint8_t *, size_t);
 
-__attribute__((__import_module__("kelson:scheduler/outcome@0.1.1"), __import_name__("kill")))
+__attribute__((__import_module__("kelson:scheduler/outcome@0.1.2"), __import_name__("kill")))
 extern void __wasm_import_kelson_scheduler_outcome_kill(uint8_t *, size_t, uint8_t *, size_t, uint8_t *, size_t);
 
-__attribute__((__import_module__("kelson:scheduler/outcome@0.1.1"), __import_name__("forget")))
+__attribute__((__import_module__("kelson:scheduler/outcome@0.1.2"), __import_name__("forget")))
 extern void __wasm_import_kelson_scheduler_outcome_forget(uint8_t *, size_t, uint8_t *, size_t);
 
-__attribute__((__import_module__("kelson:scheduler/outcome@0.1.1"), __import_name__("set-status")))
+__attribute__((__import_module__("kelson:scheduler/outcome@0.1.2"), __import_name__("set-status")))
 extern void __wasm_import_kelson_scheduler_outcome_set_status(int32_t, int64_t, int64_t, int32_t, int32_t, uint8_t *, size_t, uint8_t *, size_t);
 
-__attribute__((__import_module__("kelson:scheduler/outcome@0.1.1"), __import_name__("set-good-generation")))
+__attribute__((__import_module__("kelson:scheduler/outcome@0.1.2"), __import_name__("set-good-generation")))
 extern void __wasm_import_kelson_scheduler_outcome_set_good_generation(int32_t, int64_t, int64_t);
 
-__attribute__((__import_module__("kelson:scheduler/outcome@0.1.1"), __import_name__("quarantine")))
+__attribute__((__import_module__("kelson:scheduler/outcome@0.1.2"), __import_name__("quarantine")))
 extern void __wasm_import_kelson_scheduler_outcome_quarantine(int32_t, int64_t, int64_t, uint8_t *, size_t);
 
-__attribute__((__import_module__("kelson:scheduler/outcome@0.1.1"), __import_name__("reply")))
+__attribute__((__import_module__("kelson:scheduler/outcome@0.1.2"), __import_name__("reply")))
 extern void __wasm_import_kelson_scheduler_outcome_reply(int32_t, int64_t, int32_t, uint8_t *, size_t);
 
-__attribute__((__import_module__("kelson:scheduler/outcome@0.1.1"), __import_name__("send")))
+__attribute__((__import_module__("kelson:scheduler/outcome@0.1.2"), __import_name__("send")))
 extern void __wasm_import_kelson_scheduler_outcome_send(int32_t, int64_t, uint8_t *, size_t);
 
-__attribute__((__import_module__("kelson:scheduler/outcome@0.1.1"), __import_name__("demand")))
+__attribute__((__import_module__("kelson:scheduler/outcome@0.1.2"), __import_name__("demand")))
 extern void __wasm_import_kelson_scheduler_outcome_demand(uint8_t *, size_t, uint8_t *, size_t, uint8_t *, size_t, uint8_t *, size_t, uint8_t *, size_t, uint8_t *, size_t, uint8_t *, size_t);
 
-__attribute__((__import_module__("kelson:scheduler/outcome@0.1.1"), __import_name__("change-demand")))
+__attribute__((__import_module__("kelson:scheduler/outcome@0.1.2"), __import_name__("change-demand")))
 extern void __wasm_import_kelson_scheduler_outcome_change_demand(uint8_t *, size_t, uint8_t *, size_t, uint8_t *, size_t, uint8_t *, size_t, uint8_t *, size_t, uint8_t *, size_t, uint8_t *, size_t);
 
-__attribute__((__import_module__("kelson:scheduler/outcome@0.1.1"), __import_name__("demand-agent")))
+__attribute__((__import_module__("kelson:scheduler/outcome@0.1.2"), __import_name__("demand-agent")))
 extern void __wasm_import_kelson_scheduler_outcome_demand_agent(uint8_t *, size_t, uint8_t *, size_t);
 
-__attribute__((__import_module__("kelson:scheduler/outcome@0.1.1"), __import_name__("demand-choices")))
+__attribute__((__import_module__("kelson:scheduler/outcome@0.1.2"), __import_name__("demand-choices")))
 extern void __wasm_import_kelson_scheduler_outcome_demand_choices(uint8_t *, size_t, uint8_t *, size_t);
 
-__attribute__((__import_module__("kelson:scheduler/outcome@0.1.1"), __import_name__("demand-together")))
+__attribute__((__import_module__("kelson:scheduler/outcome@0.1.2"), __import_name__("demand-together")))
 extern void __wasm_import_kelson_scheduler_outcome_demand_together(uint8_t *, size_t, uint8_t *, size_t, uint8_t *, size_t);
 
-__attribute__((__import_module__("kelson:scheduler/outcome@0.1.1"), __import_name__("demand-sparing")))
+__attribute__((__import_module__("kelson:scheduler/outcome@0.1.2"), __import_name__("demand-sparing")))
 extern void __wasm_import_kelson_scheduler_outcome_demand_sparing(uint8_t *, size_t);
 
-__attribute__((__import_module__("kelson:scheduler/outcome@0.1.1"), __import_name__("bytes-left")))
+__attribute__((__import_module__("kelson:scheduler/outcome@0.1.2"), __import_name__("bytes-left")))
 extern int64_t __wasm_import_kelson_scheduler_outcome_bytes_left(void);
 
-__attribute__((__import_module__("kelson:scheduler/outcome@0.1.1"), __import_name__("operations-left")))
+__attribute__((__import_module__("kelson:scheduler/outcome@0.1.2"), __import_name__("operations-left")))
 extern int32_t __wasm_import_kelson_scheduler_outcome_operations_left(void);
 
-__attribute__((__import_module__("kelson:scheduler/outcome@0.1.1"), __import_name__("prices")))
+__attribute__((__import_module__("kelson:scheduler/outcome@0.1.2"), __import_name__("prices")))
 extern void __wasm_import_kelson_scheduler_outcome_prices(uint8_t *);
 
-__attribute__((__import_module__("kelson:scheduler/outcome@0.1.1"), __import_name__("wake-at")))
+__attribute__((__import_module__("kelson:scheduler/outcome@0.1.2"), __import_name__("wake-at")))
 extern void __wasm_import_kelson_scheduler_outcome_wake_at(int64_t);
 
-__attribute__((__import_module__("kelson:scheduler/outcome@0.1.1"), __import_name__("wake-at-wall")))
+__attribute__((__import_module__("kelson:scheduler/outcome@0.1.2"), __import_name__("wake-at-wall")))
 extern void __wasm_import_kelson_scheduler_outcome_wake_at_wall(int64_t);
 
-__attribute__((__import_module__("kelson:scheduler/outcome@0.1.1"), __import_name__("note")))
+__attribute__((__import_module__("kelson:scheduler/outcome@0.1.2"), __import_name__("note")))
 extern void __wasm_import_kelson_scheduler_outcome_note(int64_t, uint8_t *, size_t);
 
-// Imported Functions from `kelson:scheduler/state@0.1.1`
+// Imported Functions from `kelson:scheduler/state@0.1.2`
 
-__attribute__((__import_module__("kelson:scheduler/state@0.1.1"), __import_name__("get")))
+__attribute__((__import_module__("kelson:scheduler/state@0.1.2"), __import_name__("get")))
 extern void __wasm_import_kelson_scheduler_state_get(uint8_t *, size_t, uint8_t *);
 
-__attribute__((__import_module__("kelson:scheduler/state@0.1.1"), __import_name__("set")))
+__attribute__((__import_module__("kelson:scheduler/state@0.1.2"), __import_name__("set")))
 extern void __wasm_import_kelson_scheduler_state_set(int32_t, uint8_t *, size_t, uint8_t *, size_t);
 
-__attribute__((__import_module__("kelson:scheduler/state@0.1.1"), __import_name__("delete")))
+__attribute__((__import_module__("kelson:scheduler/state@0.1.2"), __import_name__("delete")))
 extern void __wasm_import_kelson_scheduler_state_delete(int32_t, uint8_t *, size_t);
 
-__attribute__((__import_module__("kelson:scheduler/state@0.1.1"), __import_name__("bytes-left")))
+__attribute__((__import_module__("kelson:scheduler/state@0.1.2"), __import_name__("bytes-left")))
 extern int64_t __wasm_import_kelson_scheduler_state_bytes_left(void);
 
-__attribute__((__import_module__("kelson:scheduler/state@0.1.1"), __import_name__("list")))
+__attribute__((__import_module__("kelson:scheduler/state@0.1.2"), __import_name__("list")))
 extern void __wasm_import_kelson_scheduler_state_list(uint8_t *, size_t, uint8_t *, size_t, uint8_t *);
 
-// Imported Functions from `kelson:scheduler/clock@0.1.1`
+// Imported Functions from `kelson:scheduler/clock@0.1.2`
 
-__attribute__((__import_module__("kelson:scheduler/clock@0.1.1"), __import_name__("now")))
+__attribute__((__import_module__("kelson:scheduler/clock@0.1.2"), __import_name__("now")))
 extern int64_t __wasm_import_kelson_scheduler_clock_now(void);
 
-__attribute__((__import_module__("kelson:scheduler/clock@0.1.1"), __import_name__("wall")))
+__attribute__((__import_module__("kelson:scheduler/clock@0.1.2"), __import_name__("wall")))
 extern int64_t __wasm_import_kelson_scheduler_clock_wall(void);
 
-__attribute__((__import_module__("kelson:scheduler/clock@0.1.1"), __import_name__("seed")))
+__attribute__((__import_module__("kelson:scheduler/clock@0.1.2"), __import_name__("seed")))
 extern int64_t __wasm_import_kelson_scheduler_clock_seed(void);
 
-__attribute__((__import_module__("kelson:scheduler/clock@0.1.1"), __import_name__("turn-no")))
+__attribute__((__import_module__("kelson:scheduler/clock@0.1.2"), __import_name__("turn-no")))
 extern int64_t __wasm_import_kelson_scheduler_clock_turn_no(void);
 
-// Imported Functions from `kelson:scheduler/limits@0.1.1`
+// Imported Functions from `kelson:scheduler/limits@0.1.2`
 
-__attribute__((__import_module__("kelson:scheduler/limits@0.1.1"), __import_name__("all")))
+__attribute__((__import_module__("kelson:scheduler/limits@0.1.2"), __import_name__("all")))
 extern void __wasm_import_kelson_scheduler_limits_all(uint8_t *);
 
-// Imported Functions from `kelson:scheduler/log@0.1.1`
+// Imported Functions from `kelson:scheduler/log@0.1.2`
 
-__attribute__((__import_module__("kelson:scheduler/log@0.1.1"), __import_name__("write")))
+__attribute__((__import_module__("kelson:scheduler/log@0.1.2"), __import_name__("write")))
 extern void __wasm_import_kelson_scheduler_log_write(int32_t, uint8_t *, size_t);
 
-// Exported Functions from `kelson:scheduler/scheduler@0.1.1`
+// Exported Functions from `kelson:scheduler/scheduler@0.1.2`
 
-__attribute__((__weak__, __export_name__("cabi_post_kelson:scheduler/scheduler@0.1.1#ask")))
+__attribute__((__weak__, __export_name__("cabi_post_kelson:scheduler/scheduler@0.1.2#ask")))
 void __wasm_export_exports_kelson_scheduler_scheduler_ask_post_return(uint8_t * arg0) {
   switch ((int32_t) (int32_t) *((uint8_t*) (arg0 + 0))) {
     case 0: {
@@ -203,7 +209,7 @@ void __wasm_export_exports_kelson_scheduler_scheduler_ask_post_return(uint8_t * 
   }
 }
 
-__attribute__((__weak__, __export_name__("cabi_post_kelson:scheduler/scheduler@0.1.1#restore")))
+__attribute__((__weak__, __export_name__("cabi_post_kelson:scheduler/scheduler@0.1.2#restore")))
 void __wasm_export_exports_kelson_scheduler_scheduler_restore_post_return(uint8_t * arg0) {
   switch ((int32_t) (int32_t) *((uint8_t*) (arg0 + 0))) {
     case 0: {
@@ -218,7 +224,7 @@ void __wasm_export_exports_kelson_scheduler_scheduler_restore_post_return(uint8_
   }
 }
 
-__attribute__((__weak__, __export_name__("cabi_post_kelson:scheduler/scheduler@0.1.1#turn")))
+__attribute__((__weak__, __export_name__("cabi_post_kelson:scheduler/scheduler@0.1.2#turn")))
 void __wasm_export_exports_kelson_scheduler_scheduler_turn_post_return(uint8_t * arg0) {
   switch ((int32_t) (int32_t) *((uint8_t*) (arg0 + 0))) {
     case 0: {
@@ -392,6 +398,23 @@ void kelson_scheduler_tables_message_columns_free(kelson_scheduler_tables_messag
   framework_list_u64_free(&ptr->task);
   framework_list_u64_free(&ptr->message);
   framework_list_string_free(&ptr->body);
+}
+
+void kelson_scheduler_tables_slot_plan_columns_free(kelson_scheduler_tables_slot_plan_columns_t *ptr) {
+  framework_list_u64_free(&ptr->task);
+  framework_list_u32_free(&ptr->action);
+  framework_list_u32_free(&ptr->slot);
+  framework_list_u32_free(&ptr->agent);
+  framework_list_u64_free(&ptr->wake_at);
+}
+
+void kelson_scheduler_tables_slot_status_columns_free(kelson_scheduler_tables_slot_status_columns_t *ptr) {
+  framework_list_u32_free(&ptr->health);
+  framework_list_u32_free(&ptr->rollout);
+  framework_list_string_free(&ptr->reason);
+  framework_list_string_free(&ptr->message);
+  framework_list_u32_free(&ptr->healthy);
+  framework_list_u32_free(&ptr->stale);
 }
 
 void framework_option_string_free(framework_option_string_t *ptr) {
@@ -725,6 +748,35 @@ void kelson_scheduler_tables_suitable_agents(uint64_t workload, uint64_t generat
   };
 }
 
+void kelson_scheduler_tables_slot_plan(uint64_t workload, uint32_t count, uint32_t options, uint32_t max_unavailable, uint32_t max_surge, uint64_t min_healthy, uint64_t backoff_initial, uint32_t backoff_factor, uint64_t backoff_max, kelson_scheduler_tables_slot_plan_columns_t *ret) {
+  __attribute__((__aligned__(sizeof(void*))))
+  uint8_t ret_area[(10*sizeof(void*))];
+  uint8_t *ptr = (uint8_t *) &ret_area;
+  __wasm_import_kelson_scheduler_tables_slot_plan((int64_t) (workload), (int32_t) (count), (int32_t) (options), (int32_t) (max_unavailable), (int32_t) (max_surge), (int64_t) (min_healthy), (int64_t) (backoff_initial), (int32_t) (backoff_factor), (int64_t) (backoff_max), ptr);
+  *ret = (kelson_scheduler_tables_slot_plan_columns_t) {
+    (framework_list_u64_t) (framework_list_u64_t) { (uint64_t*)(*((uint8_t **) (ptr + 0))), (*((size_t*) (ptr + sizeof(void*)))) },
+    (framework_list_u32_t) (framework_list_u32_t) { (uint32_t*)(*((uint8_t **) (ptr + (2*sizeof(void*))))), (*((size_t*) (ptr + (3*sizeof(void*))))) },
+    (framework_list_u32_t) (framework_list_u32_t) { (uint32_t*)(*((uint8_t **) (ptr + (4*sizeof(void*))))), (*((size_t*) (ptr + (5*sizeof(void*))))) },
+    (framework_list_u32_t) (framework_list_u32_t) { (uint32_t*)(*((uint8_t **) (ptr + (6*sizeof(void*))))), (*((size_t*) (ptr + (7*sizeof(void*))))) },
+    (framework_list_u64_t) (framework_list_u64_t) { (uint64_t*)(*((uint8_t **) (ptr + (8*sizeof(void*))))), (*((size_t*) (ptr + (9*sizeof(void*))))) },
+  };
+}
+
+void kelson_scheduler_tables_slot_status(uint64_t workload, uint32_t waiting, framework_string_t *shape, kelson_scheduler_tables_slot_status_columns_t *ret) {
+  __attribute__((__aligned__(sizeof(void*))))
+  uint8_t ret_area[(12*sizeof(void*))];
+  uint8_t *ptr = (uint8_t *) &ret_area;
+  __wasm_import_kelson_scheduler_tables_slot_status((int64_t) (workload), (int32_t) (waiting), (uint8_t *) (*shape).ptr, (*shape).len, ptr);
+  *ret = (kelson_scheduler_tables_slot_status_columns_t) {
+    (framework_list_u32_t) (framework_list_u32_t) { (uint32_t*)(*((uint8_t **) (ptr + 0))), (*((size_t*) (ptr + sizeof(void*)))) },
+    (framework_list_u32_t) (framework_list_u32_t) { (uint32_t*)(*((uint8_t **) (ptr + (2*sizeof(void*))))), (*((size_t*) (ptr + (3*sizeof(void*))))) },
+    (framework_list_string_t) (framework_list_string_t) { (framework_string_t*)(*((uint8_t **) (ptr + (4*sizeof(void*))))), (*((size_t*) (ptr + (5*sizeof(void*))))) },
+    (framework_list_string_t) (framework_list_string_t) { (framework_string_t*)(*((uint8_t **) (ptr + (6*sizeof(void*))))), (*((size_t*) (ptr + (7*sizeof(void*))))) },
+    (framework_list_u32_t) (framework_list_u32_t) { (uint32_t*)(*((uint8_t **) (ptr + (8*sizeof(void*))))), (*((size_t*) (ptr + (9*sizeof(void*))))) },
+    (framework_list_u32_t) (framework_list_u32_t) { (uint32_t*)(*((uint8_t **) (ptr + (10*sizeof(void*))))), (*((size_t*) (ptr + (11*sizeof(void*))))) },
+  };
+}
+
 void kelson_scheduler_tables_offers(uint32_t page, kelson_scheduler_tables_offer_columns_t *ret) {
   __attribute__((__aligned__(sizeof(void*))))
   uint8_t ret_area[(8*sizeof(void*))];
@@ -1008,7 +1060,7 @@ void kelson_scheduler_log_write(uint32_t level, framework_string_t *line) {
   __wasm_import_kelson_scheduler_log_write((int32_t) (level), (uint8_t *) (*line).ptr, (*line).len);
 }
 
-__attribute__((__export_name__("kelson:scheduler/scheduler@0.1.1#ask")))
+__attribute__((__export_name__("kelson:scheduler/scheduler@0.1.2#ask")))
 uint8_t * __wasm_export_exports_kelson_scheduler_scheduler_ask(uint8_t * arg, size_t arg0, uint8_t * arg1, size_t arg2) {
   framework_string_t arg3 = (framework_string_t) { (uint8_t*)(arg), (arg0) };
   framework_string_t arg4 = (framework_string_t) { (uint8_t*)(arg1), (arg2) };
@@ -1035,7 +1087,7 @@ uint8_t * __wasm_export_exports_kelson_scheduler_scheduler_ask(uint8_t * arg, si
   return ptr;
 }
 
-__attribute__((__export_name__("kelson:scheduler/scheduler@0.1.1#restore")))
+__attribute__((__export_name__("kelson:scheduler/scheduler@0.1.2#restore")))
 uint8_t * __wasm_export_exports_kelson_scheduler_scheduler_restore(void) {
   exports_kelson_scheduler_scheduler_result_void_string_t ret;
   framework_string_t err;
@@ -1054,7 +1106,7 @@ uint8_t * __wasm_export_exports_kelson_scheduler_scheduler_restore(void) {
   return ptr;
 }
 
-__attribute__((__export_name__("kelson:scheduler/scheduler@0.1.1#turn")))
+__attribute__((__export_name__("kelson:scheduler/scheduler@0.1.2#turn")))
 uint8_t * __wasm_export_exports_kelson_scheduler_scheduler_turn(int64_t arg, int64_t arg0, int64_t arg1) {
   exports_kelson_scheduler_scheduler_result_void_string_t ret;
   framework_string_t err;

@@ -242,6 +242,34 @@ typedef struct kelson_scheduler_tables_message_columns_t {
   framework_list_string_t   body;
 } kelson_scheduler_tables_message_columns_t;
 
+// The next steps for a workload's slots. Unlike in other records, its columns form three
+// tables: `task` and `action`, `slot` and `agent`, and `wake-at`.
+typedef struct kelson_scheduler_tables_slot_plan_columns_t {
+  // The tasks to stop or forget, in order.
+  framework_list_u64_t   task;
+  // 0 to 3: stop the task, with this `reason` of `outcome.kill`. 4: forget it.
+  framework_list_u32_t   action;
+  // The slots that need a task now, in order.
+  framework_list_u32_t   slot;
+  // The only eligible agent of each of these slots. Empty unless the slots are per agent.
+  framework_list_u32_t   agent;
+  // The cluster time in ms at which to plan again. Empty if only a changed row requires it.
+  framework_list_u64_t   wake_at;
+} kelson_scheduler_tables_slot_plan_columns_t;
+
+// The status of a workload's slots, in one row. Its first four columns are arguments of
+// `outcome.set-status`.
+typedef struct kelson_scheduler_tables_slot_status_columns_t {
+  framework_list_u32_t   health;
+  framework_list_u32_t   rollout;
+  framework_list_string_t   reason;
+  framework_list_string_t   message;
+  // The number of slots whose task is up to date and available.
+  framework_list_u32_t   healthy;
+  // The number of slots whose task must be replaced.
+  framework_list_u32_t   stale;
+} kelson_scheduler_tables_slot_status_columns_t;
+
 typedef struct {
   bool is_some;
   framework_string_t val;
@@ -305,7 +333,7 @@ typedef struct {
   } val;
 } exports_kelson_scheduler_scheduler_result_void_string_t;
 
-// Imported Functions from `kelson:scheduler/tables@0.1.1`
+// Imported Functions from `kelson:scheduler/tables@0.1.2`
 extern void kelson_scheduler_tables_workloads(uint32_t page, kelson_scheduler_tables_workload_columns_t *ret);
 // Returns the normalized specification as JSON, for any of the last ten generations, including
 // the newest. Returns none if it is unknown or belongs to another seat.
@@ -370,6 +398,25 @@ extern void kelson_scheduler_tables_volumes(uint64_t workload, uint64_t generati
 // workloads are redelivered whenever agents change. The result is empty if the workload is
 // unknown or belongs to another seat.
 extern void kelson_scheduler_tables_suitable_agents(uint64_t workload, uint64_t generation, uint32_t template_, uint32_t after, kelson_scheduler_tables_suitable_columns_t *ret);
+// Plans how to keep one task of the newest generation's first template running in each of the
+// slots 0 to `count` - 1: restarts with backoff, rollouts, drains, and the removal of all
+// other tasks. It is the logic of the SDKs' `Slots`. It has no effect: the scheduler requests
+// the steps through `outcome`. It uses all rows that the instance has received. The result is
+// empty if the workload is unknown, was removed or belongs to another seat.
+// 
+// `options` has these bits: 1 plan one slot on each of `suitable-agents` and ignore `count`; 2
+// `max-unavailable` is a percentage of the slots; 4 `max-surge` is; 8 the template has
+// volumes; 16 it has a static port. A task is available after `min-healthy` ms of health. The
+// restart delay grows from `backoff-initial` to `backoff-max` ms, by `backoff-factor`
+// thousandths per attempt.
+// 
+// Each slot, task and agent that it visits costs 150 units of fuel. A `count` above 1,000,001,
+// or above one per 96 bytes of the instance's memory limit, is an API violation.
+extern void kelson_scheduler_tables_slot_plan(uint64_t workload, uint32_t count, uint32_t options, uint32_t max_unavailable, uint32_t max_surge, uint64_t min_healthy, uint64_t backoff_initial, uint32_t backoff_factor, uint64_t backoff_max, kelson_scheduler_tables_slot_plan_columns_t *ret);
+// Returns the status that follows from this call's last `slot-plan`, if `waiting` of its slots
+// could not be launched. `shape` describes a task for the message, such as
+// `0.5 cpus and 256Mi`. The result is empty if that plan was not for this workload.
+extern void kelson_scheduler_tables_slot_status(uint64_t workload, uint32_t waiting, framework_string_t *shape, kelson_scheduler_tables_slot_status_columns_t *ret);
 extern void kelson_scheduler_tables_offers(uint32_t page, kelson_scheduler_tables_offer_columns_t *ret);
 // Returns the demand of each offer. Row i corresponds to row i of the same page of `offers`.
 extern void kelson_scheduler_tables_offer_demands(uint32_t page, kelson_scheduler_tables_offer_demand_columns_t *ret);
@@ -395,7 +442,7 @@ extern void kelson_scheduler_tables_messages(uint32_t page, kelson_scheduler_tab
 // Returns the Framework's `spec.config` as JSON, or `null` if it has none.
 extern void kelson_scheduler_tables_config(framework_string_t *ret);
 
-// Imported Functions from `kelson:scheduler/outcome@0.1.1`
+// Imported Functions from `kelson:scheduler/outcome@0.1.2`
 // Starts tasks. `offer` must be one of this turn's offers; any other value aborts the turn. A
 // launch is rejected if its workload, generation and template differ from the offer's row in
 // `tables.offer-demands`, or if it exceeds the offer's `count`. The scheduler chooses `slot`,
@@ -512,7 +559,7 @@ extern void kelson_scheduler_outcome_wake_at_wall(uint64_t at);
 // Emits a user-visible event about a workload, of at most 1,000 bytes.
 extern void kelson_scheduler_outcome_note(uint64_t workload, framework_string_t *text);
 
-// Imported Functions from `kelson:scheduler/state@0.1.1`
+// Imported Functions from `kelson:scheduler/state@0.1.2`
 extern bool kelson_scheduler_state_get(framework_string_t *key, framework_list_u8_t *ret);
 extern void kelson_scheduler_state_set(uint32_t group, framework_string_t *key, framework_list_u8_t *value);
 extern void kelson_scheduler_state_delete(uint32_t group, framework_string_t *key);
@@ -522,7 +569,7 @@ extern uint64_t kelson_scheduler_state_bytes_left(void);
 // `after` starts at the first key.
 extern void kelson_scheduler_state_list(framework_string_t *prefix, framework_string_t *after, framework_list_string_t *ret);
 
-// Imported Functions from `kelson:scheduler/clock@0.1.1`
+// Imported Functions from `kelson:scheduler/clock@0.1.2`
 // Cluster time in ms. It is monotonic: use it for durations, deadlines and backoff.
 extern uint64_t kelson_scheduler_clock_now(void);
 // Wall time in ms since 1970-01-01 UTC, for calendar schedules. It is replicated by the
@@ -537,7 +584,7 @@ extern uint64_t kelson_scheduler_clock_seed(void);
 // number of the last committed turn.
 extern uint64_t kelson_scheduler_clock_turn_no(void);
 
-// Imported Functions from `kelson:scheduler/limits@0.1.1`
+// Imported Functions from `kelson:scheduler/limits@0.1.2`
 // Returns each limit by name. Later versions may add names but never remove one. These values
 // take precedence over the maximums documented elsewhere in this API. A Framework can
 // configure `memory`, `operations`, `state-writes` and `state`. Time limits are documented
@@ -574,12 +621,12 @@ extern uint64_t kelson_scheduler_clock_turn_no(void);
 // at most 32 MiB, and a component is at most 128 MiB.
 extern void kelson_scheduler_limits_all(framework_list_tuple2_string_u64_t *ret);
 
-// Imported Functions from `kelson:scheduler/log@0.1.1`
+// Imported Functions from `kelson:scheduler/log@0.1.2`
 // Writes a log line. Output beyond 100 lines per turn or 1,000 bytes per line is dropped and
 // counted. `level`: 0 debug, 1 info, 2 warn, 3 error.
 extern void kelson_scheduler_log_write(uint32_t level, framework_string_t *line);
 
-// Exported Functions from `kelson:scheduler/scheduler@0.1.1`
+// Exported Functions from `kelson:scheduler/scheduler@0.1.2`
 bool exports_kelson_scheduler_scheduler_ask(framework_string_t *question, framework_string_t *arguments, framework_string_t *ret, framework_string_t *err);
 bool exports_kelson_scheduler_scheduler_restore(framework_string_t *err);
 bool exports_kelson_scheduler_scheduler_turn(uint64_t now, uint64_t seed, uint64_t turn_no, framework_string_t *err);
@@ -621,6 +668,10 @@ void kelson_scheduler_tables_refusal_detail_columns_free(kelson_scheduler_tables
 void kelson_scheduler_tables_call_columns_free(kelson_scheduler_tables_call_columns_t *ptr);
 
 void kelson_scheduler_tables_message_columns_free(kelson_scheduler_tables_message_columns_t *ptr);
+
+void kelson_scheduler_tables_slot_plan_columns_free(kelson_scheduler_tables_slot_plan_columns_t *ptr);
+
+void kelson_scheduler_tables_slot_status_columns_free(kelson_scheduler_tables_slot_status_columns_t *ptr);
 
 void framework_option_string_free(framework_option_string_t *ptr);
 

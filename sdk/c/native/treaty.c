@@ -238,6 +238,24 @@ void kelson_scheduler_tables_suitable_agents(uint64_t workload, uint64_t generat
     COLUMN(agent), COLUMN(suitable_flags);
 }
 
+void kelson_scheduler_tables_slot_plan(uint64_t workload, uint32_t count, uint32_t options,
+                                       uint32_t max_unavailable, uint32_t max_surge,
+                                       uint64_t min_healthy, uint64_t backoff_initial,
+                                       uint32_t backoff_factor, uint64_t backoff_max,
+                                       COLUMNS(slot_plan) *ret) {
+    kelson_json rows = CALL("tables.slot-plan", JSON(workload), JSON(count), JSON(options),
+                            JSON(max_unavailable), JSON(max_surge), JSON(min_healthy),
+                            JSON(backoff_initial), JSON(backoff_factor), JSON(backoff_max));
+    COLUMN(task), COLUMN(action), COLUMN(slot), COLUMN(agent), COLUMN(wake_at);
+}
+
+void kelson_scheduler_tables_slot_status(uint64_t workload, uint32_t waiting, string *shape,
+                                         COLUMNS(slot_status) *ret) {
+    kelson_json rows = CALL("tables.slot-status", JSON(workload), JSON(waiting), JSON(shape));
+    COLUMN(health), COLUMN(rollout), COLUMN(reason), COLUMN(message);
+    COLUMN(healthy), COLUMN(stale);
+}
+
 void kelson_scheduler_tables_offers(uint32_t page, COLUMNS(offer) *ret) {
     kelson_json rows = CALL("tables.offers", JSON(page));
     COLUMN(offer), COLUMN(key), COLUMN(agent), COLUMN(count);

@@ -1,11 +1,11 @@
 // The SDK inside a component: the kernel's imports as componentize-qjs hands them over.
 
-import clock from "kelson:scheduler/clock@0.1.1";
-import limits from "kelson:scheduler/limits@0.1.1";
-import log from "kelson:scheduler/log@0.1.1";
-import outcome from "kelson:scheduler/outcome@0.1.1";
-import state from "kelson:scheduler/state@0.1.1";
-import tables from "kelson:scheduler/tables@0.1.1";
+import clock from "kelson:scheduler/clock@0.1.2";
+import limits from "kelson:scheduler/limits@0.1.2";
+import log from "kelson:scheduler/log@0.1.2";
+import outcome from "kelson:scheduler/outcome@0.1.2";
+import state from "kelson:scheduler/state@0.1.2";
+import tables from "kelson:scheduler/tables@0.1.2";
 import { takeOver } from "./ambient.js";
 import { shortTrace } from "./errors.js";
 import { locate } from "./origins.js";

@@ -419,6 +419,63 @@ pub mod kelson {
                         .finish()
                 }
             }
+            /// The next steps for a workload's slots. Unlike in other records, its columns form three
+            /// tables: `task` and `action`, `slot` and `agent`, and `wake-at`.
+            #[derive(Clone, serde::Deserialize)]
+            pub struct SlotPlanColumns {
+                /// The tasks to stop or forget, in order.
+                pub task: _rt::Vec<u64>,
+                /// 0 to 3: stop the task, with this `reason` of `outcome.kill`. 4: forget it.
+                pub action: _rt::Vec<u32>,
+                /// The slots that need a task now, in order.
+                pub slot: _rt::Vec<u32>,
+                /// The only eligible agent of each of these slots. Empty unless the slots are per agent.
+                pub agent: _rt::Vec<u32>,
+                /// The cluster time in ms at which to plan again. Empty if only a changed row requires it.
+                pub wake_at: _rt::Vec<u64>,
+            }
+            impl ::core::fmt::Debug for SlotPlanColumns {
+                fn fmt(
+                    &self,
+                    f: &mut ::core::fmt::Formatter<'_>,
+                ) -> ::core::fmt::Result {
+                    f.debug_struct("SlotPlanColumns")
+                        .field("task", &self.task)
+                        .field("action", &self.action)
+                        .field("slot", &self.slot)
+                        .field("agent", &self.agent)
+                        .field("wake-at", &self.wake_at)
+                        .finish()
+                }
+            }
+            /// The status of a workload's slots, in one row. Its first four columns are arguments of
+            /// `outcome.set-status`.
+            #[derive(Clone, serde::Deserialize)]
+            pub struct SlotStatusColumns {
+                pub health: _rt::Vec<u32>,
+                pub rollout: _rt::Vec<u32>,
+                pub reason: _rt::Vec<_rt::String>,
+                pub message: _rt::Vec<_rt::String>,
+                /// The number of slots whose task is up to date and available.
+                pub healthy: _rt::Vec<u32>,
+                /// The number of slots whose task must be replaced.
+                pub stale: _rt::Vec<u32>,
+            }
+            impl ::core::fmt::Debug for SlotStatusColumns {
+                fn fmt(
+                    &self,
+                    f: &mut ::core::fmt::Formatter<'_>,
+                ) -> ::core::fmt::Result {
+                    f.debug_struct("SlotStatusColumns")
+                        .field("health", &self.health)
+                        .field("rollout", &self.rollout)
+                        .field("reason", &self.reason)
+                        .field("message", &self.message)
+                        .field("healthy", &self.healthy)
+                        .field("stale", &self.stale)
+                        .finish()
+                }
+            }
             #[allow(unused_unsafe, clippy::all)]
             #[allow(async_fn_in_trait)]
             pub fn workloads(page: u32) -> WorkloadColumns {
@@ -436,7 +493,7 @@ pub mod kelson {
                     );
                     let ptr0 = ret_area.0.as_mut_ptr().cast::<u8>();
                     #[cfg(target_arch = "wasm32")]
-                    #[link(wasm_import_module = "kelson:scheduler/tables@0.1.1")]
+                    #[link(wasm_import_module = "kelson:scheduler/tables@0.1.2")]
                     unsafe extern "C" {
                         #[link_name = "workloads"]
                         fn wit_import1(_: i32, _: *mut u8);
@@ -561,7 +618,7 @@ pub mod kelson {
                     );
                     let ptr0 = ret_area.0.as_mut_ptr().cast::<u8>();
                     #[cfg(target_arch = "wasm32")]
-                    #[link(wasm_import_module = "kelson:scheduler/tables@0.1.1")]
+                    #[link(wasm_import_module = "kelson:scheduler/tables@0.1.2")]
                     unsafe extern "C" {
                         #[link_name = "workload-spec"]
                         fn wit_import1(_: i64, _: i64, _: *mut u8);
@@ -616,7 +673,7 @@ pub mod kelson {
                     );
                     let ptr0 = ret_area.0.as_mut_ptr().cast::<u8>();
                     #[cfg(target_arch = "wasm32")]
-                    #[link(wasm_import_module = "kelson:scheduler/tables@0.1.1")]
+                    #[link(wasm_import_module = "kelson:scheduler/tables@0.1.2")]
                     unsafe extern "C" {
                         #[link_name = "workload-name"]
                         fn wit_import1(_: i64, _: *mut u8);
@@ -669,7 +726,7 @@ pub mod kelson {
                     );
                     let ptr0 = ret_area.0.as_mut_ptr().cast::<u8>();
                     #[cfg(target_arch = "wasm32")]
-                    #[link(wasm_import_module = "kelson:scheduler/tables@0.1.1")]
+                    #[link(wasm_import_module = "kelson:scheduler/tables@0.1.2")]
                     unsafe extern "C" {
                         #[link_name = "tasks"]
                         fn wit_import1(_: i32, _: *mut u8);
@@ -845,7 +902,7 @@ pub mod kelson {
                     );
                     let ptr0 = ret_area.0.as_mut_ptr().cast::<u8>();
                     #[cfg(target_arch = "wasm32")]
-                    #[link(wasm_import_module = "kelson:scheduler/tables@0.1.1")]
+                    #[link(wasm_import_module = "kelson:scheduler/tables@0.1.2")]
                     unsafe extern "C" {
                         #[link_name = "task-deadlines"]
                         fn wit_import1(_: i32, _: *mut u8);
@@ -885,7 +942,7 @@ pub mod kelson {
                     );
                     let ptr0 = ret_area.0.as_mut_ptr().cast::<u8>();
                     #[cfg(target_arch = "wasm32")]
-                    #[link(wasm_import_module = "kelson:scheduler/tables@0.1.1")]
+                    #[link(wasm_import_module = "kelson:scheduler/tables@0.1.2")]
                     unsafe extern "C" {
                         #[link_name = "task-end"]
                         fn wit_import1(_: i64, _: *mut u8);
@@ -945,7 +1002,7 @@ pub mod kelson {
                     let len0 = vec0.len();
                     let ptr1 = ret_area.0.as_mut_ptr().cast::<u8>();
                     #[cfg(target_arch = "wasm32")]
-                    #[link(wasm_import_module = "kelson:scheduler/tables@0.1.1")]
+                    #[link(wasm_import_module = "kelson:scheduler/tables@0.1.2")]
                     unsafe extern "C" {
                         #[link_name = "task-endpoints"]
                         fn wit_import2(_: *mut u8, _: usize, _: *mut u8);
@@ -1061,7 +1118,7 @@ pub mod kelson {
                     );
                     let ptr0 = ret_area.0.as_mut_ptr().cast::<u8>();
                     #[cfg(target_arch = "wasm32")]
-                    #[link(wasm_import_module = "kelson:scheduler/tables@0.1.1")]
+                    #[link(wasm_import_module = "kelson:scheduler/tables@0.1.2")]
                     unsafe extern "C" {
                         #[link_name = "agents"]
                         fn wit_import1(_: i32, _: *mut u8);
@@ -1165,7 +1222,7 @@ pub mod kelson {
                     );
                     let ptr0 = ret_area.0.as_mut_ptr().cast::<u8>();
                     #[cfg(target_arch = "wasm32")]
-                    #[link(wasm_import_module = "kelson:scheduler/tables@0.1.1")]
+                    #[link(wasm_import_module = "kelson:scheduler/tables@0.1.2")]
                     unsafe extern "C" {
                         #[link_name = "agent-attributes"]
                         fn wit_import1(_: i32, _: *mut u8);
@@ -1252,7 +1309,7 @@ pub mod kelson {
                     );
                     let ptr0 = ret_area.0.as_mut_ptr().cast::<u8>();
                     #[cfg(target_arch = "wasm32")]
-                    #[link(wasm_import_module = "kelson:scheduler/tables@0.1.1")]
+                    #[link(wasm_import_module = "kelson:scheduler/tables@0.1.2")]
                     unsafe extern "C" {
                         #[link_name = "resource-names"]
                         fn wit_import1(_: *mut u8);
@@ -1312,7 +1369,7 @@ pub mod kelson {
                     );
                     let ptr0 = ret_area.0.as_mut_ptr().cast::<u8>();
                     #[cfg(target_arch = "wasm32")]
-                    #[link(wasm_import_module = "kelson:scheduler/tables@0.1.1")]
+                    #[link(wasm_import_module = "kelson:scheduler/tables@0.1.2")]
                     unsafe extern "C" {
                         #[link_name = "agent-resource"]
                         fn wit_import1(_: i32, _: i32, _: *mut u8);
@@ -1377,7 +1434,7 @@ pub mod kelson {
                     let len1 = vec1.len();
                     let ptr2 = ret_area.0.as_mut_ptr().cast::<u8>();
                     #[cfg(target_arch = "wasm32")]
-                    #[link(wasm_import_module = "kelson:scheduler/tables@0.1.1")]
+                    #[link(wasm_import_module = "kelson:scheduler/tables@0.1.2")]
                     unsafe extern "C" {
                         #[link_name = "agent-devices"]
                         fn wit_import3(
@@ -1450,7 +1507,7 @@ pub mod kelson {
                     let len1 = vec1.len();
                     let ptr2 = ret_area.0.as_mut_ptr().cast::<u8>();
                     #[cfg(target_arch = "wasm32")]
-                    #[link(wasm_import_module = "kelson:scheduler/tables@0.1.1")]
+                    #[link(wasm_import_module = "kelson:scheduler/tables@0.1.2")]
                     unsafe extern "C" {
                         #[link_name = "agent-device-ids"]
                         fn wit_import3(
@@ -1530,7 +1587,7 @@ pub mod kelson {
                     );
                     let ptr0 = ret_area.0.as_mut_ptr().cast::<u8>();
                     #[cfg(target_arch = "wasm32")]
-                    #[link(wasm_import_module = "kelson:scheduler/tables@0.1.1")]
+                    #[link(wasm_import_module = "kelson:scheduler/tables@0.1.2")]
                     unsafe extern "C" {
                         #[link_name = "volumes"]
                         fn wit_import1(_: i64, _: i64, _: i32, _: i32, _: *mut u8);
@@ -1603,7 +1660,7 @@ pub mod kelson {
                     );
                     let ptr0 = ret_area.0.as_mut_ptr().cast::<u8>();
                     #[cfg(target_arch = "wasm32")]
-                    #[link(wasm_import_module = "kelson:scheduler/tables@0.1.1")]
+                    #[link(wasm_import_module = "kelson:scheduler/tables@0.1.2")]
                     unsafe extern "C" {
                         #[link_name = "suitable-agents"]
                         fn wit_import1(_: i64, _: i64, _: i32, _: i32, _: *mut u8);
@@ -1649,6 +1706,301 @@ pub mod kelson {
                 }
             }
             #[allow(unused_unsafe, clippy::all)]
+            /// Plans how to keep one task of the newest generation's first template running in each of the
+            /// slots 0 to `count` - 1: restarts with backoff, rollouts, drains, and the removal of all
+            /// other tasks. It is the logic of the SDKs' `Slots`. It has no effect: the scheduler requests
+            /// the steps through `outcome`. It uses all rows that the instance has received. The result is
+            /// empty if the workload is unknown, was removed or belongs to another seat.
+            ///
+            /// `options` has these bits: 1 plan one slot on each of `suitable-agents` and ignore `count`; 2
+            /// `max-unavailable` is a percentage of the slots; 4 `max-surge` is; 8 the template has
+            /// volumes; 16 it has a static port. A task is available after `min-healthy` ms of health. The
+            /// restart delay grows from `backoff-initial` to `backoff-max` ms, by `backoff-factor`
+            /// thousandths per attempt.
+            ///
+            /// Each slot, task and agent that it visits costs 150 units of fuel. A `count` above 1,000,001,
+            /// or above one per 96 bytes of the instance's memory limit, is an API violation.
+            #[allow(async_fn_in_trait)]
+            pub fn slot_plan(
+                workload: u64,
+                count: u32,
+                options: u32,
+                max_unavailable: u32,
+                max_surge: u32,
+                min_healthy: u64,
+                backoff_initial: u64,
+                backoff_factor: u32,
+                backoff_max: u64,
+            ) -> SlotPlanColumns {
+                unsafe {
+                    #[cfg_attr(target_pointer_width = "64", repr(align(8)))]
+                    #[cfg_attr(target_pointer_width = "32", repr(align(4)))]
+                    struct RetArea(
+                        [::core::mem::MaybeUninit<
+                            u8,
+                        >; 10 * ::core::mem::size_of::<*const u8>()],
+                    );
+                    let mut ret_area = RetArea(
+                        [::core::mem::MaybeUninit::uninit(); 10
+                            * ::core::mem::size_of::<*const u8>()],
+                    );
+                    let ptr0 = ret_area.0.as_mut_ptr().cast::<u8>();
+                    #[cfg(target_arch = "wasm32")]
+                    #[link(wasm_import_module = "kelson:scheduler/tables@0.1.2")]
+                    unsafe extern "C" {
+                        #[link_name = "slot-plan"]
+                        fn wit_import1(
+                            _: i64,
+                            _: i32,
+                            _: i32,
+                            _: i32,
+                            _: i32,
+                            _: i64,
+                            _: i64,
+                            _: i32,
+                            _: i64,
+                            _: *mut u8,
+                        );
+                    }
+                    #[cfg(not(target_arch = "wasm32"))]
+                    unsafe extern "C" fn wit_import1(
+                        _: i64,
+                        _: i32,
+                        _: i32,
+                        _: i32,
+                        _: i32,
+                        _: i64,
+                        _: i64,
+                        _: i32,
+                        _: i64,
+                        _: *mut u8,
+                    ) {
+                        unreachable!()
+                    }
+                    wit_import1(
+                        _rt::as_i64(&workload),
+                        _rt::as_i32(&count),
+                        _rt::as_i32(&options),
+                        _rt::as_i32(&max_unavailable),
+                        _rt::as_i32(&max_surge),
+                        _rt::as_i64(&min_healthy),
+                        _rt::as_i64(&backoff_initial),
+                        _rt::as_i32(&backoff_factor),
+                        _rt::as_i64(&backoff_max),
+                        ptr0,
+                    );
+                    let l2 = *ptr0.add(0).cast::<*mut u8>();
+                    let l3 = *ptr0
+                        .add(::core::mem::size_of::<*const u8>())
+                        .cast::<usize>();
+                    let len4 = l3;
+                    let l5 = *ptr0
+                        .add(2 * ::core::mem::size_of::<*const u8>())
+                        .cast::<*mut u8>();
+                    let l6 = *ptr0
+                        .add(3 * ::core::mem::size_of::<*const u8>())
+                        .cast::<usize>();
+                    let len7 = l6;
+                    let l8 = *ptr0
+                        .add(4 * ::core::mem::size_of::<*const u8>())
+                        .cast::<*mut u8>();
+                    let l9 = *ptr0
+                        .add(5 * ::core::mem::size_of::<*const u8>())
+                        .cast::<usize>();
+                    let len10 = l9;
+                    let l11 = *ptr0
+                        .add(6 * ::core::mem::size_of::<*const u8>())
+                        .cast::<*mut u8>();
+                    let l12 = *ptr0
+                        .add(7 * ::core::mem::size_of::<*const u8>())
+                        .cast::<usize>();
+                    let len13 = l12;
+                    let l14 = *ptr0
+                        .add(8 * ::core::mem::size_of::<*const u8>())
+                        .cast::<*mut u8>();
+                    let l15 = *ptr0
+                        .add(9 * ::core::mem::size_of::<*const u8>())
+                        .cast::<usize>();
+                    let len16 = l15;
+                    let result17 = SlotPlanColumns {
+                        task: <_ as From<
+                            _rt::Vec<_>,
+                        >>::from(_rt::Vec::from_raw_parts(l2.cast(), len4, len4)),
+                        action: <_ as From<
+                            _rt::Vec<_>,
+                        >>::from(_rt::Vec::from_raw_parts(l5.cast(), len7, len7)),
+                        slot: <_ as From<
+                            _rt::Vec<_>,
+                        >>::from(_rt::Vec::from_raw_parts(l8.cast(), len10, len10)),
+                        agent: <_ as From<
+                            _rt::Vec<_>,
+                        >>::from(_rt::Vec::from_raw_parts(l11.cast(), len13, len13)),
+                        wake_at: <_ as From<
+                            _rt::Vec<_>,
+                        >>::from(_rt::Vec::from_raw_parts(l14.cast(), len16, len16)),
+                    };
+                    result17
+                }
+            }
+            #[allow(unused_unsafe, clippy::all)]
+            /// Returns the status that follows from this call's last `slot-plan`, if `waiting` of its slots
+            /// could not be launched. `shape` describes a task for the message, such as
+            /// `0.5 cpus and 256Mi`. The result is empty if that plan was not for this workload.
+            #[allow(async_fn_in_trait)]
+            pub fn slot_status(
+                workload: u64,
+                waiting: u32,
+                shape: &str,
+            ) -> SlotStatusColumns {
+                unsafe {
+                    #[cfg_attr(target_pointer_width = "64", repr(align(8)))]
+                    #[cfg_attr(target_pointer_width = "32", repr(align(4)))]
+                    struct RetArea(
+                        [::core::mem::MaybeUninit<
+                            u8,
+                        >; 12 * ::core::mem::size_of::<*const u8>()],
+                    );
+                    let mut ret_area = RetArea(
+                        [::core::mem::MaybeUninit::uninit(); 12
+                            * ::core::mem::size_of::<*const u8>()],
+                    );
+                    let vec0 = shape;
+                    let ptr0 = vec0.as_ptr().cast::<u8>();
+                    let len0 = vec0.len();
+                    let ptr1 = ret_area.0.as_mut_ptr().cast::<u8>();
+                    #[cfg(target_arch = "wasm32")]
+                    #[link(wasm_import_module = "kelson:scheduler/tables@0.1.2")]
+                    unsafe extern "C" {
+                        #[link_name = "slot-status"]
+                        fn wit_import2(_: i64, _: i32, _: *mut u8, _: usize, _: *mut u8);
+                    }
+                    #[cfg(not(target_arch = "wasm32"))]
+                    unsafe extern "C" fn wit_import2(
+                        _: i64,
+                        _: i32,
+                        _: *mut u8,
+                        _: usize,
+                        _: *mut u8,
+                    ) {
+                        unreachable!()
+                    }
+                    wit_import2(
+                        _rt::as_i64(&workload),
+                        _rt::as_i32(&waiting),
+                        ptr0.cast_mut(),
+                        len0,
+                        ptr1,
+                    );
+                    let l3 = *ptr1.add(0).cast::<*mut u8>();
+                    let l4 = *ptr1
+                        .add(::core::mem::size_of::<*const u8>())
+                        .cast::<usize>();
+                    let len5 = l4;
+                    let l6 = *ptr1
+                        .add(2 * ::core::mem::size_of::<*const u8>())
+                        .cast::<*mut u8>();
+                    let l7 = *ptr1
+                        .add(3 * ::core::mem::size_of::<*const u8>())
+                        .cast::<usize>();
+                    let len8 = l7;
+                    let l9 = *ptr1
+                        .add(4 * ::core::mem::size_of::<*const u8>())
+                        .cast::<*mut u8>();
+                    let l10 = *ptr1
+                        .add(5 * ::core::mem::size_of::<*const u8>())
+                        .cast::<usize>();
+                    let base14 = l9;
+                    let len14 = l10;
+                    let mut result14 = _rt::Vec::with_capacity(len14);
+                    for i in 0..len14 {
+                        let base = base14
+                            .add(i * (2 * ::core::mem::size_of::<*const u8>()));
+                        let e14 = {
+                            let l11 = *base.add(0).cast::<*mut u8>();
+                            let l12 = *base
+                                .add(::core::mem::size_of::<*const u8>())
+                                .cast::<usize>();
+                            let len13 = l12;
+                            let bytes13 = _rt::Vec::from_raw_parts(
+                                l11.cast(),
+                                len13,
+                                len13,
+                            );
+                            _rt::string_lift(bytes13)
+                        };
+                        result14.push(e14);
+                    }
+                    _rt::cabi_dealloc(
+                        base14,
+                        len14 * (2 * ::core::mem::size_of::<*const u8>()),
+                        ::core::mem::size_of::<*const u8>(),
+                    );
+                    let l15 = *ptr1
+                        .add(6 * ::core::mem::size_of::<*const u8>())
+                        .cast::<*mut u8>();
+                    let l16 = *ptr1
+                        .add(7 * ::core::mem::size_of::<*const u8>())
+                        .cast::<usize>();
+                    let base20 = l15;
+                    let len20 = l16;
+                    let mut result20 = _rt::Vec::with_capacity(len20);
+                    for i in 0..len20 {
+                        let base = base20
+                            .add(i * (2 * ::core::mem::size_of::<*const u8>()));
+                        let e20 = {
+                            let l17 = *base.add(0).cast::<*mut u8>();
+                            let l18 = *base
+                                .add(::core::mem::size_of::<*const u8>())
+                                .cast::<usize>();
+                            let len19 = l18;
+                            let bytes19 = _rt::Vec::from_raw_parts(
+                                l17.cast(),
+                                len19,
+                                len19,
+                            );
+                            _rt::string_lift(bytes19)
+                        };
+                        result20.push(e20);
+                    }
+                    _rt::cabi_dealloc(
+                        base20,
+                        len20 * (2 * ::core::mem::size_of::<*const u8>()),
+                        ::core::mem::size_of::<*const u8>(),
+                    );
+                    let l21 = *ptr1
+                        .add(8 * ::core::mem::size_of::<*const u8>())
+                        .cast::<*mut u8>();
+                    let l22 = *ptr1
+                        .add(9 * ::core::mem::size_of::<*const u8>())
+                        .cast::<usize>();
+                    let len23 = l22;
+                    let l24 = *ptr1
+                        .add(10 * ::core::mem::size_of::<*const u8>())
+                        .cast::<*mut u8>();
+                    let l25 = *ptr1
+                        .add(11 * ::core::mem::size_of::<*const u8>())
+                        .cast::<usize>();
+                    let len26 = l25;
+                    let result27 = SlotStatusColumns {
+                        health: <_ as From<
+                            _rt::Vec<_>,
+                        >>::from(_rt::Vec::from_raw_parts(l3.cast(), len5, len5)),
+                        rollout: <_ as From<
+                            _rt::Vec<_>,
+                        >>::from(_rt::Vec::from_raw_parts(l6.cast(), len8, len8)),
+                        reason: result14,
+                        message: result20,
+                        healthy: <_ as From<
+                            _rt::Vec<_>,
+                        >>::from(_rt::Vec::from_raw_parts(l21.cast(), len23, len23)),
+                        stale: <_ as From<
+                            _rt::Vec<_>,
+                        >>::from(_rt::Vec::from_raw_parts(l24.cast(), len26, len26)),
+                    };
+                    result27
+                }
+            }
+            #[allow(unused_unsafe, clippy::all)]
             #[allow(async_fn_in_trait)]
             pub fn offers(page: u32) -> OfferColumns {
                 unsafe {
@@ -1665,7 +2017,7 @@ pub mod kelson {
                     );
                     let ptr0 = ret_area.0.as_mut_ptr().cast::<u8>();
                     #[cfg(target_arch = "wasm32")]
-                    #[link(wasm_import_module = "kelson:scheduler/tables@0.1.1")]
+                    #[link(wasm_import_module = "kelson:scheduler/tables@0.1.2")]
                     unsafe extern "C" {
                         #[link_name = "offers"]
                         fn wit_import1(_: i32, _: *mut u8);
@@ -1736,7 +2088,7 @@ pub mod kelson {
                     );
                     let ptr0 = ret_area.0.as_mut_ptr().cast::<u8>();
                     #[cfg(target_arch = "wasm32")]
-                    #[link(wasm_import_module = "kelson:scheduler/tables@0.1.1")]
+                    #[link(wasm_import_module = "kelson:scheduler/tables@0.1.2")]
                     unsafe extern "C" {
                         #[link_name = "offer-demands"]
                         fn wit_import1(_: i32, _: *mut u8);
@@ -1796,7 +2148,7 @@ pub mod kelson {
                     );
                     let ptr0 = ret_area.0.as_mut_ptr().cast::<u8>();
                     #[cfg(target_arch = "wasm32")]
-                    #[link(wasm_import_module = "kelson:scheduler/tables@0.1.1")]
+                    #[link(wasm_import_module = "kelson:scheduler/tables@0.1.2")]
                     unsafe extern "C" {
                         #[link_name = "refusals"]
                         fn wit_import1(_: i32, _: *mut u8);
@@ -1881,7 +2233,7 @@ pub mod kelson {
                     );
                     let ptr0 = ret_area.0.as_mut_ptr().cast::<u8>();
                     #[cfg(target_arch = "wasm32")]
-                    #[link(wasm_import_module = "kelson:scheduler/tables@0.1.1")]
+                    #[link(wasm_import_module = "kelson:scheduler/tables@0.1.2")]
                     unsafe extern "C" {
                         #[link_name = "refusal-details"]
                         fn wit_import1(_: i32, _: *mut u8);
@@ -1945,7 +2297,7 @@ pub mod kelson {
                     );
                     let ptr0 = ret_area.0.as_mut_ptr().cast::<u8>();
                     #[cfg(target_arch = "wasm32")]
-                    #[link(wasm_import_module = "kelson:scheduler/tables@0.1.1")]
+                    #[link(wasm_import_module = "kelson:scheduler/tables@0.1.2")]
                     unsafe extern "C" {
                         #[link_name = "calls"]
                         fn wit_import1(_: i32, _: *mut u8);
@@ -2063,7 +2415,7 @@ pub mod kelson {
                     );
                     let ptr0 = ret_area.0.as_mut_ptr().cast::<u8>();
                     #[cfg(target_arch = "wasm32")]
-                    #[link(wasm_import_module = "kelson:scheduler/tables@0.1.1")]
+                    #[link(wasm_import_module = "kelson:scheduler/tables@0.1.2")]
                     unsafe extern "C" {
                         #[link_name = "call-arguments"]
                         fn wit_import1(_: i64, _: *mut u8);
@@ -2122,7 +2474,7 @@ pub mod kelson {
                     );
                     let ptr0 = ret_area.0.as_mut_ptr().cast::<u8>();
                     #[cfg(target_arch = "wasm32")]
-                    #[link(wasm_import_module = "kelson:scheduler/tables@0.1.1")]
+                    #[link(wasm_import_module = "kelson:scheduler/tables@0.1.2")]
                     unsafe extern "C" {
                         #[link_name = "messages"]
                         fn wit_import1(_: i32, _: *mut u8);
@@ -2206,7 +2558,7 @@ pub mod kelson {
                     );
                     let ptr0 = ret_area.0.as_mut_ptr().cast::<u8>();
                     #[cfg(target_arch = "wasm32")]
-                    #[link(wasm_import_module = "kelson:scheduler/tables@0.1.1")]
+                    #[link(wasm_import_module = "kelson:scheduler/tables@0.1.2")]
                     unsafe extern "C" {
                         #[link_name = "config"]
                         fn wit_import1(_: *mut u8);
@@ -2292,7 +2644,7 @@ pub mod kelson {
                     let ptr5 = vec5.as_ptr().cast::<u8>();
                     let len5 = vec5.len();
                     #[cfg(target_arch = "wasm32")]
-                    #[link(wasm_import_module = "kelson:scheduler/outcome@0.1.1")]
+                    #[link(wasm_import_module = "kelson:scheduler/outcome@0.1.2")]
                     unsafe extern "C" {
                         #[link_name = "launch"]
                         fn wit_import6(
@@ -2401,7 +2753,7 @@ pub mod kelson {
                         }
                     }
                     #[cfg(target_arch = "wasm32")]
-                    #[link(wasm_import_module = "kelson:scheduler/outcome@0.1.1")]
+                    #[link(wasm_import_module = "kelson:scheduler/outcome@0.1.2")]
                     unsafe extern "C" {
                         #[link_name = "launch-environment"]
                         fn wit_import5(
@@ -2469,7 +2821,7 @@ pub mod kelson {
                     let ptr3 = vec3.as_ptr().cast::<u8>();
                     let len3 = vec3.len();
                     #[cfg(target_arch = "wasm32")]
-                    #[link(wasm_import_module = "kelson:scheduler/outcome@0.1.1")]
+                    #[link(wasm_import_module = "kelson:scheduler/outcome@0.1.2")]
                     unsafe extern "C" {
                         #[link_name = "launch-resources"]
                         fn wit_import4(
@@ -2519,7 +2871,7 @@ pub mod kelson {
                     let ptr2 = vec2.as_ptr().cast::<u8>();
                     let len2 = vec2.len();
                     #[cfg(target_arch = "wasm32")]
-                    #[link(wasm_import_module = "kelson:scheduler/outcome@0.1.1")]
+                    #[link(wasm_import_module = "kelson:scheduler/outcome@0.1.2")]
                     unsafe extern "C" {
                         #[link_name = "kill"]
                         fn wit_import3(
@@ -2566,7 +2918,7 @@ pub mod kelson {
                     let ptr1 = vec1.as_ptr().cast::<u8>();
                     let len1 = vec1.len();
                     #[cfg(target_arch = "wasm32")]
-                    #[link(wasm_import_module = "kelson:scheduler/outcome@0.1.1")]
+                    #[link(wasm_import_module = "kelson:scheduler/outcome@0.1.2")]
                     unsafe extern "C" {
                         #[link_name = "forget"]
                         fn wit_import2(_: *mut u8, _: usize, _: *mut u8, _: usize);
@@ -2608,7 +2960,7 @@ pub mod kelson {
                     let ptr1 = vec1.as_ptr().cast::<u8>();
                     let len1 = vec1.len();
                     #[cfg(target_arch = "wasm32")]
-                    #[link(wasm_import_module = "kelson:scheduler/outcome@0.1.1")]
+                    #[link(wasm_import_module = "kelson:scheduler/outcome@0.1.2")]
                     unsafe extern "C" {
                         #[link_name = "set-status"]
                         fn wit_import2(
@@ -2661,7 +3013,7 @@ pub mod kelson {
             ) -> () {
                 unsafe {
                     #[cfg(target_arch = "wasm32")]
-                    #[link(wasm_import_module = "kelson:scheduler/outcome@0.1.1")]
+                    #[link(wasm_import_module = "kelson:scheduler/outcome@0.1.2")]
                     unsafe extern "C" {
                         #[link_name = "set-good-generation"]
                         fn wit_import0(_: i32, _: i64, _: i64);
@@ -2692,7 +3044,7 @@ pub mod kelson {
                     let ptr0 = vec0.as_ptr().cast::<u8>();
                     let len0 = vec0.len();
                     #[cfg(target_arch = "wasm32")]
-                    #[link(wasm_import_module = "kelson:scheduler/outcome@0.1.1")]
+                    #[link(wasm_import_module = "kelson:scheduler/outcome@0.1.2")]
                     unsafe extern "C" {
                         #[link_name = "quarantine"]
                         fn wit_import1(_: i32, _: i64, _: i64, _: *mut u8, _: usize);
@@ -2743,7 +3095,7 @@ pub mod kelson {
                         }
                     };
                     #[cfg(target_arch = "wasm32")]
-                    #[link(wasm_import_module = "kelson:scheduler/outcome@0.1.1")]
+                    #[link(wasm_import_module = "kelson:scheduler/outcome@0.1.2")]
                     unsafe extern "C" {
                         #[link_name = "reply"]
                         fn wit_import3(_: i32, _: i64, _: i32, _: *mut u8, _: usize);
@@ -2779,7 +3131,7 @@ pub mod kelson {
                     let ptr0 = vec0.as_ptr().cast::<u8>();
                     let len0 = vec0.len();
                     #[cfg(target_arch = "wasm32")]
-                    #[link(wasm_import_module = "kelson:scheduler/outcome@0.1.1")]
+                    #[link(wasm_import_module = "kelson:scheduler/outcome@0.1.2")]
                     unsafe extern "C" {
                         #[link_name = "send"]
                         fn wit_import1(_: i32, _: i64, _: *mut u8, _: usize);
@@ -2841,7 +3193,7 @@ pub mod kelson {
                     let ptr6 = vec6.as_ptr().cast::<u8>();
                     let len6 = vec6.len();
                     #[cfg(target_arch = "wasm32")]
-                    #[link(wasm_import_module = "kelson:scheduler/outcome@0.1.1")]
+                    #[link(wasm_import_module = "kelson:scheduler/outcome@0.1.2")]
                     unsafe extern "C" {
                         #[link_name = "demand"]
                         fn wit_import7(
@@ -2936,7 +3288,7 @@ pub mod kelson {
                     let ptr6 = vec6.as_ptr().cast::<u8>();
                     let len6 = vec6.len();
                     #[cfg(target_arch = "wasm32")]
-                    #[link(wasm_import_module = "kelson:scheduler/outcome@0.1.1")]
+                    #[link(wasm_import_module = "kelson:scheduler/outcome@0.1.2")]
                     unsafe extern "C" {
                         #[link_name = "change-demand"]
                         fn wit_import7(
@@ -3009,7 +3361,7 @@ pub mod kelson {
                     let ptr1 = vec1.as_ptr().cast::<u8>();
                     let len1 = vec1.len();
                     #[cfg(target_arch = "wasm32")]
-                    #[link(wasm_import_module = "kelson:scheduler/outcome@0.1.1")]
+                    #[link(wasm_import_module = "kelson:scheduler/outcome@0.1.2")]
                     unsafe extern "C" {
                         #[link_name = "demand-agent"]
                         fn wit_import2(_: *mut u8, _: usize, _: *mut u8, _: usize);
@@ -3045,7 +3397,7 @@ pub mod kelson {
                     let ptr1 = vec1.as_ptr().cast::<u8>();
                     let len1 = vec1.len();
                     #[cfg(target_arch = "wasm32")]
-                    #[link(wasm_import_module = "kelson:scheduler/outcome@0.1.1")]
+                    #[link(wasm_import_module = "kelson:scheduler/outcome@0.1.2")]
                     unsafe extern "C" {
                         #[link_name = "demand-choices"]
                         fn wit_import2(_: *mut u8, _: usize, _: *mut u8, _: usize);
@@ -3089,7 +3441,7 @@ pub mod kelson {
                     let ptr2 = vec2.as_ptr().cast::<u8>();
                     let len2 = vec2.len();
                     #[cfg(target_arch = "wasm32")]
-                    #[link(wasm_import_module = "kelson:scheduler/outcome@0.1.1")]
+                    #[link(wasm_import_module = "kelson:scheduler/outcome@0.1.2")]
                     unsafe extern "C" {
                         #[link_name = "demand-together"]
                         fn wit_import3(
@@ -3133,7 +3485,7 @@ pub mod kelson {
                     let ptr0 = vec0.as_ptr().cast::<u8>();
                     let len0 = vec0.len();
                     #[cfg(target_arch = "wasm32")]
-                    #[link(wasm_import_module = "kelson:scheduler/outcome@0.1.1")]
+                    #[link(wasm_import_module = "kelson:scheduler/outcome@0.1.2")]
                     unsafe extern "C" {
                         #[link_name = "demand-sparing"]
                         fn wit_import1(_: *mut u8, _: usize);
@@ -3151,7 +3503,7 @@ pub mod kelson {
             pub fn bytes_left() -> u64 {
                 unsafe {
                     #[cfg(target_arch = "wasm32")]
-                    #[link(wasm_import_module = "kelson:scheduler/outcome@0.1.1")]
+                    #[link(wasm_import_module = "kelson:scheduler/outcome@0.1.2")]
                     unsafe extern "C" {
                         #[link_name = "bytes-left"]
                         fn wit_import0() -> i64;
@@ -3172,7 +3524,7 @@ pub mod kelson {
             pub fn operations_left() -> u32 {
                 unsafe {
                     #[cfg(target_arch = "wasm32")]
-                    #[link(wasm_import_module = "kelson:scheduler/outcome@0.1.1")]
+                    #[link(wasm_import_module = "kelson:scheduler/outcome@0.1.2")]
                     unsafe extern "C" {
                         #[link_name = "operations-left"]
                         fn wit_import0() -> i32;
@@ -3206,7 +3558,7 @@ pub mod kelson {
                     );
                     let ptr0 = ret_area.0.as_mut_ptr().cast::<u8>();
                     #[cfg(target_arch = "wasm32")]
-                    #[link(wasm_import_module = "kelson:scheduler/outcome@0.1.1")]
+                    #[link(wasm_import_module = "kelson:scheduler/outcome@0.1.2")]
                     unsafe extern "C" {
                         #[link_name = "prices"]
                         fn wit_import1(_: *mut u8);
@@ -3234,7 +3586,7 @@ pub mod kelson {
             pub fn wake_at(at: u64) -> () {
                 unsafe {
                     #[cfg(target_arch = "wasm32")]
-                    #[link(wasm_import_module = "kelson:scheduler/outcome@0.1.1")]
+                    #[link(wasm_import_module = "kelson:scheduler/outcome@0.1.2")]
                     unsafe extern "C" {
                         #[link_name = "wake-at"]
                         fn wit_import0(_: i64);
@@ -3255,7 +3607,7 @@ pub mod kelson {
             pub fn wake_at_wall(at: u64) -> () {
                 unsafe {
                     #[cfg(target_arch = "wasm32")]
-                    #[link(wasm_import_module = "kelson:scheduler/outcome@0.1.1")]
+                    #[link(wasm_import_module = "kelson:scheduler/outcome@0.1.2")]
                     unsafe extern "C" {
                         #[link_name = "wake-at-wall"]
                         fn wit_import0(_: i64);
@@ -3276,7 +3628,7 @@ pub mod kelson {
                     let ptr0 = vec0.as_ptr().cast::<u8>();
                     let len0 = vec0.len();
                     #[cfg(target_arch = "wasm32")]
-                    #[link(wasm_import_module = "kelson:scheduler/outcome@0.1.1")]
+                    #[link(wasm_import_module = "kelson:scheduler/outcome@0.1.2")]
                     unsafe extern "C" {
                         #[link_name = "note"]
                         fn wit_import1(_: i64, _: *mut u8, _: usize);
@@ -3321,7 +3673,7 @@ pub mod kelson {
                     let len0 = vec0.len();
                     let ptr1 = ret_area.0.as_mut_ptr().cast::<u8>();
                     #[cfg(target_arch = "wasm32")]
-                    #[link(wasm_import_module = "kelson:scheduler/state@0.1.1")]
+                    #[link(wasm_import_module = "kelson:scheduler/state@0.1.2")]
                     unsafe extern "C" {
                         #[link_name = "get"]
                         fn wit_import2(_: *mut u8, _: usize, _: *mut u8);
@@ -3365,7 +3717,7 @@ pub mod kelson {
                     let ptr1 = vec1.as_ptr().cast::<u8>();
                     let len1 = vec1.len();
                     #[cfg(target_arch = "wasm32")]
-                    #[link(wasm_import_module = "kelson:scheduler/state@0.1.1")]
+                    #[link(wasm_import_module = "kelson:scheduler/state@0.1.2")]
                     unsafe extern "C" {
                         #[link_name = "set"]
                         fn wit_import2(
@@ -3403,7 +3755,7 @@ pub mod kelson {
                     let ptr0 = vec0.as_ptr().cast::<u8>();
                     let len0 = vec0.len();
                     #[cfg(target_arch = "wasm32")]
-                    #[link(wasm_import_module = "kelson:scheduler/state@0.1.1")]
+                    #[link(wasm_import_module = "kelson:scheduler/state@0.1.2")]
                     unsafe extern "C" {
                         #[link_name = "delete"]
                         fn wit_import1(_: i32, _: *mut u8, _: usize);
@@ -3421,7 +3773,7 @@ pub mod kelson {
             pub fn bytes_left() -> u64 {
                 unsafe {
                     #[cfg(target_arch = "wasm32")]
-                    #[link(wasm_import_module = "kelson:scheduler/state@0.1.1")]
+                    #[link(wasm_import_module = "kelson:scheduler/state@0.1.2")]
                     unsafe extern "C" {
                         #[link_name = "bytes-left"]
                         fn wit_import0() -> i64;
@@ -3459,7 +3811,7 @@ pub mod kelson {
                     let len1 = vec1.len();
                     let ptr2 = ret_area.0.as_mut_ptr().cast::<u8>();
                     #[cfg(target_arch = "wasm32")]
-                    #[link(wasm_import_module = "kelson:scheduler/state@0.1.1")]
+                    #[link(wasm_import_module = "kelson:scheduler/state@0.1.2")]
                     unsafe extern "C" {
                         #[link_name = "list"]
                         fn wit_import3(
@@ -3526,7 +3878,7 @@ pub mod kelson {
             pub fn now() -> u64 {
                 unsafe {
                     #[cfg(target_arch = "wasm32")]
-                    #[link(wasm_import_module = "kelson:scheduler/clock@0.1.1")]
+                    #[link(wasm_import_module = "kelson:scheduler/clock@0.1.2")]
                     unsafe extern "C" {
                         #[link_name = "now"]
                         fn wit_import0() -> i64;
@@ -3549,7 +3901,7 @@ pub mod kelson {
             pub fn wall() -> u64 {
                 unsafe {
                     #[cfg(target_arch = "wasm32")]
-                    #[link(wasm_import_module = "kelson:scheduler/clock@0.1.1")]
+                    #[link(wasm_import_module = "kelson:scheduler/clock@0.1.2")]
                     unsafe extern "C" {
                         #[link_name = "wall"]
                         fn wit_import0() -> i64;
@@ -3568,7 +3920,7 @@ pub mod kelson {
             pub fn seed() -> u64 {
                 unsafe {
                     #[cfg(target_arch = "wasm32")]
-                    #[link(wasm_import_module = "kelson:scheduler/clock@0.1.1")]
+                    #[link(wasm_import_module = "kelson:scheduler/clock@0.1.2")]
                     unsafe extern "C" {
                         #[link_name = "seed"]
                         fn wit_import0() -> i64;
@@ -3588,7 +3940,7 @@ pub mod kelson {
             pub fn turn_no() -> u64 {
                 unsafe {
                     #[cfg(target_arch = "wasm32")]
-                    #[link(wasm_import_module = "kelson:scheduler/clock@0.1.1")]
+                    #[link(wasm_import_module = "kelson:scheduler/clock@0.1.2")]
                     unsafe extern "C" {
                         #[link_name = "turn-no"]
                         fn wit_import0() -> i64;
@@ -3660,7 +4012,7 @@ pub mod kelson {
                     );
                     let ptr0 = ret_area.0.as_mut_ptr().cast::<u8>();
                     #[cfg(target_arch = "wasm32")]
-                    #[link(wasm_import_module = "kelson:scheduler/limits@0.1.1")]
+                    #[link(wasm_import_module = "kelson:scheduler/limits@0.1.2")]
                     unsafe extern "C" {
                         #[link_name = "all"]
                         fn wit_import1(_: *mut u8);
@@ -3721,7 +4073,7 @@ pub mod kelson {
                     let ptr0 = vec0.as_ptr().cast::<u8>();
                     let len0 = vec0.len();
                     #[cfg(target_arch = "wasm32")]
-                    #[link(wasm_import_module = "kelson:scheduler/log@0.1.1")]
+                    #[link(wasm_import_module = "kelson:scheduler/log@0.1.2")]
                     unsafe extern "C" {
                         #[link_name = "write"]
                         fn wit_import1(_: i32, _: *mut u8, _: usize);
@@ -3999,35 +4351,35 @@ pub mod exports {
                 }
                 #[doc(hidden)]
                 #[macro_export]
-                macro_rules! __export_kelson_scheduler_scheduler_0_1_1_cabi {
+                macro_rules! __export_kelson_scheduler_scheduler_0_1_2_cabi {
                     ($ty:ident with_types_in $($path_to_types:tt)*) => {
                         const _ : () = { #[unsafe (export_name =
-                        "kelson:scheduler/scheduler@0.1.1#ask")] unsafe extern "C" fn
+                        "kelson:scheduler/scheduler@0.1.2#ask")] unsafe extern "C" fn
                         export_ask(arg0 : * mut u8, arg1 : usize, arg2 : * mut u8, arg3 :
                         usize,) -> * mut u8 { unsafe { $($path_to_types)*::
                         _export_ask_cabi::<$ty > (arg0, arg1, arg2, arg3) } } #[unsafe
-                        (export_name = "cabi_post_kelson:scheduler/scheduler@0.1.1#ask")]
+                        (export_name = "cabi_post_kelson:scheduler/scheduler@0.1.2#ask")]
                         unsafe extern "C" fn _post_return_ask(arg0 : * mut u8,) { unsafe
                         { $($path_to_types)*:: __post_return_ask::<$ty > (arg0) } }
                         #[unsafe (export_name =
-                        "kelson:scheduler/scheduler@0.1.1#restore")] unsafe extern "C" fn
+                        "kelson:scheduler/scheduler@0.1.2#restore")] unsafe extern "C" fn
                         export_restore() -> * mut u8 { unsafe { $($path_to_types)*::
                         _export_restore_cabi::<$ty > () } } #[unsafe (export_name =
-                        "cabi_post_kelson:scheduler/scheduler@0.1.1#restore")] unsafe
+                        "cabi_post_kelson:scheduler/scheduler@0.1.2#restore")] unsafe
                         extern "C" fn _post_return_restore(arg0 : * mut u8,) { unsafe {
                         $($path_to_types)*:: __post_return_restore::<$ty > (arg0) } }
-                        #[unsafe (export_name = "kelson:scheduler/scheduler@0.1.1#turn")]
+                        #[unsafe (export_name = "kelson:scheduler/scheduler@0.1.2#turn")]
                         unsafe extern "C" fn export_turn(arg0 : i64, arg1 : i64, arg2 :
                         i64,) -> * mut u8 { unsafe { $($path_to_types)*::
                         _export_turn_cabi::<$ty > (arg0, arg1, arg2) } } #[unsafe
                         (export_name =
-                        "cabi_post_kelson:scheduler/scheduler@0.1.1#turn")] unsafe extern
+                        "cabi_post_kelson:scheduler/scheduler@0.1.2#turn")] unsafe extern
                         "C" fn _post_return_turn(arg0 : * mut u8,) { unsafe {
                         $($path_to_types)*:: __post_return_turn::<$ty > (arg0) } } };
                     };
                 }
                 #[doc(hidden)]
-                pub use __export_kelson_scheduler_scheduler_0_1_1_cabi;
+                pub use __export_kelson_scheduler_scheduler_0_1_2_cabi;
                 #[cfg_attr(target_pointer_width = "64", repr(align(8)))]
                 #[cfg_attr(target_pointer_width = "32", repr(align(4)))]
                 struct _RetArea(
@@ -4186,16 +4538,16 @@ macro_rules! __export_framework_impl {
     };
     ($ty:ident with_types_in $($path_to_types_root:tt)*) => {
         $($path_to_types_root)*::
-        exports::kelson::scheduler::scheduler::__export_kelson_scheduler_scheduler_0_1_1_cabi!($ty
+        exports::kelson::scheduler::scheduler::__export_kelson_scheduler_scheduler_0_1_2_cabi!($ty
         with_types_in $($path_to_types_root)*:: exports::kelson::scheduler::scheduler);
         const _ : () = { #[rustfmt::skip] #[cfg(target_arch = "wasm32")] #[unsafe
         (link_section =
-        "component-type:wit-bindgen:0.61.1:kelson:scheduler@0.1.1:framework:imports and exports")]
+        "component-type:wit-bindgen:0.61.1:kelson:scheduler@0.1.2:framework:imports and exports")]
         #[doc(hidden)] #[allow(clippy::octal_escapes)] pub static
-        __WIT_BINDGEN_COMPONENT_TYPE : [u8; 3317] = *
+        __WIT_BINDGEN_COMPONENT_TYPE : [u8; 3636] = *
         b"\
-\0asm\x0d\0\x01\0\0\x19\x16wit-component-encoding\x04\0\x07\xf5\x18\x01A\x02\x01\
-A\x0e\x01BR\x01pw\x01py\x01r\x09\x02id\0\x0ageneration\0\x0fgood-generation\0\x16\
+\0asm\x0d\0\x01\0\0\x19\x16wit-component-encoding\x04\0\x07\xb4\x1b\x01A\x02\x01\
+A\x0e\x01BZ\x01pw\x01py\x01r\x09\x02id\0\x0ageneration\0\x0fgood-generation\0\x16\
 quarantined-generation\0\x0btemplate-id\0\x10good-template-id\0\x10generation-si\
 nce\0\x04kind\x01\x0eworkload-flags\x01\x04\0\x10workload-columns\x03\0\x02\x01p\
 z\x01r\x0e\x02id\0\x08workload\0\x0ageneration\0\x08template\x01\x0btemplate-id\0\
@@ -4214,58 +4566,64 @@ int-columns\x03\0\x16\x01r\x03\x05group\x01\x07subject\0\x06reason\x15\x04\0\x0f
 refusal-columns\x03\0\x18\x01r\x03\x09operation\x01\x04code\x01\x04slot\x01\x04\0\
 \x16refusal-detail-columns\x03\0\x1a\x01r\x04\x04call\0\x0acall-since\0\x04verb\x15\
 \x06caller\x15\x04\0\x0ccall-columns\x03\0\x1c\x01r\x03\x04task\0\x07message\0\x04\
-body\x15\x04\0\x0fmessage-columns\x03\0\x1e\x01@\x01\x04pagey\0\x03\x04\0\x09wor\
-kloads\x01\x20\x01ks\x01@\x02\x08workloadw\x0agenerationw\0!\x04\0\x0dworkload-s\
-pec\x01\"\x01@\x01\x08workloadw\0!\x04\0\x0dworkload-name\x01#\x01@\x01\x04pagey\
-\0\x06\x04\0\x05tasks\x01$\x01@\x01\x04pagey\0\0\x04\0\x0etask-deadlines\x01%\x01\
-@\x01\x04taskw\0!\x04\0\x08task-end\x01&\x01@\x01\x04task\0\0\x17\x04\0\x0etask-\
-endpoints\x01'\x01@\x01\x04pagey\0\x08\x04\0\x06agents\x01(\x01o\x02ss\x01p)\x01\
-k*\x01@\x01\x05agenty\0+\x04\0\x10agent-attributes\x01,\x01@\0\0\x15\x04\0\x0ere\
-source-names\x01-\x01@\x02\x04pagey\x05placey\0\x0a\x04\0\x0eagent-resource\x01.\
-\x01@\x02\x05agent\x01\x04names\0\x0c\x04\0\x0dagent-devices\x01/\x01@\x02\x05ag\
-ent\x01\x04names\0\x15\x04\0\x10agent-device-ids\x010\x01@\x04\x08workloadw\x0ag\
-enerationw\x08templatey\x04pagey\0\x0e\x04\0\x07volumes\x011\x01@\x04\x08workloa\
-dw\x0agenerationw\x08templatey\x05aftery\0\x10\x04\0\x0fsuitable-agents\x012\x01\
-@\x01\x04pagey\0\x12\x04\0\x06offers\x013\x01@\x01\x04pagey\0\x14\x04\0\x0doffer\
--demands\x014\x01@\x01\x04pagey\0\x19\x04\0\x08refusals\x015\x01@\x01\x04pagey\0\
-\x1b\x04\0\x0frefusal-details\x016\x01@\x01\x04pagey\0\x1d\x04\0\x05calls\x017\x01\
-@\x01\x04callw\0!\x04\0\x0ecall-arguments\x018\x01@\x01\x04pagey\0\x1f\x04\0\x08\
-messages\x019\x01@\0\0s\x04\0\x06config\x01:\x03\0\x1dkelson:scheduler/tables@0.\
-1.1\x05\0\x01B/\x01py\x01pw\x01@\x06\x05group\0\x08workload\x01\x0ageneration\x01\
-\x08template\0\x04slot\0\x05offer\0\x01\0\x04\0\x06launch\x01\x02\x01ps\x01@\x03\
-\x03row\0\x04name\x03\x05value\x03\x01\0\x04\0\x12launch-environment\x01\x04\x01\
-@\x03\x03row\0\x04name\x03\x06amount\x01\x01\0\x04\0\x10launch-resources\x01\x05\
-\x01@\x03\x05group\0\x04task\x01\x06reason\0\x01\0\x04\0\x04kill\x01\x06\x01@\x02\
-\x05group\0\x04task\x01\x01\0\x04\0\x06forget\x01\x07\x01@\x07\x05groupy\x08work\
-loadw\x0agenerationw\x06healthy\x07rollouty\x06reasons\x07messages\x01\0\x04\0\x0a\
-set-status\x01\x08\x01@\x03\x05groupy\x08workloadw\x0agenerationw\x01\0\x04\0\x13\
-set-good-generation\x01\x09\x01@\x04\x05groupy\x08workloadw\x0agenerationw\x06re\
-asons\x01\0\x04\0\x0aquarantine\x01\x0a\x01j\x01s\x01s\x01@\x03\x05groupy\x04cal\
-lw\x06answer\x0b\x01\0\x04\0\x05reply\x01\x0c\x01@\x03\x05groupy\x04taskw\x04bod\
-ys\x01\0\x04\0\x04send\x01\x0d\x01pz\x01@\x07\x03key\x01\x08workload\x01\x0agene\
-ration\x01\x08template\0\x05count\0\x09placement\0\x08priority\x0e\x01\0\x04\0\x06\
-demand\x01\x0f\x04\0\x0dchange-demand\x01\x0f\x01@\x02\x03key\x01\x05agent\0\x01\
-\0\x04\0\x0cdemand-agent\x01\x10\x01@\x02\x03key\x01\x04most\0\x01\0\x04\0\x0ede\
-mand-choices\x01\x11\x01@\x03\x03key\x01\x03min\0\x05until\x01\x01\0\x04\0\x0fde\
-mand-together\x01\x12\x01@\x01\x03key\x01\x01\0\x04\0\x0edemand-sparing\x01\x13\x01\
-@\0\0w\x04\0\x0abytes-left\x01\x14\x01@\0\0y\x04\0\x0foperations-left\x01\x15\x01\
-@\0\0\0\x04\0\x06prices\x01\x16\x01@\x01\x02atw\x01\0\x04\0\x07wake-at\x01\x17\x04\
-\0\x0cwake-at-wall\x01\x17\x01@\x02\x08workloadw\x04texts\x01\0\x04\0\x04note\x01\
-\x18\x03\0\x1ekelson:scheduler/outcome@0.1.1\x05\x01\x01B\x0d\x01p}\x01k\0\x01@\x01\
-\x03keys\0\x01\x04\0\x03get\x01\x02\x01@\x03\x05groupy\x03keys\x05value\0\x01\0\x04\
-\0\x03set\x01\x03\x01@\x02\x05groupy\x03keys\x01\0\x04\0\x06delete\x01\x04\x01@\0\
-\0w\x04\0\x0abytes-left\x01\x05\x01ps\x01@\x02\x06prefixs\x05afters\0\x06\x04\0\x04\
-list\x01\x07\x03\0\x1ckelson:scheduler/state@0.1.1\x05\x02\x01B\x05\x01@\0\0w\x04\
-\0\x03now\x01\0\x04\0\x04wall\x01\0\x04\0\x04seed\x01\0\x04\0\x07turn-no\x01\0\x03\
-\0\x1ckelson:scheduler/clock@0.1.1\x05\x03\x01B\x04\x01o\x02sw\x01p\0\x01@\0\0\x01\
-\x04\0\x03all\x01\x02\x03\0\x1dkelson:scheduler/limits@0.1.1\x05\x04\x01B\x02\x01\
-@\x02\x05levely\x04lines\x01\0\x04\0\x05write\x01\0\x03\0\x1akelson:scheduler/lo\
-g@0.1.1\x05\x05\x01B\x08\x01j\x01s\x01s\x01@\x02\x08questions\x09argumentss\0\0\x04\
-\0\x03ask\x01\x01\x01j\0\x01s\x01@\0\0\x02\x04\0\x07restore\x01\x03\x01@\x03\x03\
-noww\x04seedw\x07turn-now\0\x02\x04\0\x04turn\x01\x04\x04\0\x20kelson:scheduler/\
-scheduler@0.1.1\x05\x06\x04\0\x20kelson:scheduler/framework@0.1.1\x04\0\x0b\x0f\x01\
-\0\x09framework\x03\0\0\0G\x09producers\x01\x0cprocessed-by\x02\x0dwit-component\
-\x070.258.3\x10wit-bindgen-rust\x060.61.1";
+body\x15\x04\0\x0fmessage-columns\x03\0\x1e\x01r\x05\x04task\0\x06action\x01\x04\
+slot\x01\x05agent\x01\x07wake-at\0\x04\0\x11slot-plan-columns\x03\0\x20\x01r\x06\
+\x06health\x01\x07rollout\x01\x06reason\x15\x07message\x15\x07healthy\x01\x05sta\
+le\x01\x04\0\x13slot-status-columns\x03\0\"\x01@\x01\x04pagey\0\x03\x04\0\x09wor\
+kloads\x01$\x01ks\x01@\x02\x08workloadw\x0agenerationw\0%\x04\0\x0dworkload-spec\
+\x01&\x01@\x01\x08workloadw\0%\x04\0\x0dworkload-name\x01'\x01@\x01\x04pagey\0\x06\
+\x04\0\x05tasks\x01(\x01@\x01\x04pagey\0\0\x04\0\x0etask-deadlines\x01)\x01@\x01\
+\x04taskw\0%\x04\0\x08task-end\x01*\x01@\x01\x04task\0\0\x17\x04\0\x0etask-endpo\
+ints\x01+\x01@\x01\x04pagey\0\x08\x04\0\x06agents\x01,\x01o\x02ss\x01p-\x01k.\x01\
+@\x01\x05agenty\0/\x04\0\x10agent-attributes\x010\x01@\0\0\x15\x04\0\x0eresource\
+-names\x011\x01@\x02\x04pagey\x05placey\0\x0a\x04\0\x0eagent-resource\x012\x01@\x02\
+\x05agent\x01\x04names\0\x0c\x04\0\x0dagent-devices\x013\x01@\x02\x05agent\x01\x04\
+names\0\x15\x04\0\x10agent-device-ids\x014\x01@\x04\x08workloadw\x0agenerationw\x08\
+templatey\x04pagey\0\x0e\x04\0\x07volumes\x015\x01@\x04\x08workloadw\x0agenerati\
+onw\x08templatey\x05aftery\0\x10\x04\0\x0fsuitable-agents\x016\x01@\x09\x08workl\
+oadw\x05county\x07optionsy\x0fmax-unavailabley\x09max-surgey\x0bmin-healthyw\x0f\
+backoff-initialw\x0ebackoff-factory\x0bbackoff-maxw\0!\x04\0\x09slot-plan\x017\x01\
+@\x03\x08workloadw\x07waitingy\x05shapes\0#\x04\0\x0bslot-status\x018\x01@\x01\x04\
+pagey\0\x12\x04\0\x06offers\x019\x01@\x01\x04pagey\0\x14\x04\0\x0doffer-demands\x01\
+:\x01@\x01\x04pagey\0\x19\x04\0\x08refusals\x01;\x01@\x01\x04pagey\0\x1b\x04\0\x0f\
+refusal-details\x01<\x01@\x01\x04pagey\0\x1d\x04\0\x05calls\x01=\x01@\x01\x04cal\
+lw\0%\x04\0\x0ecall-arguments\x01>\x01@\x01\x04pagey\0\x1f\x04\0\x08messages\x01\
+?\x01@\0\0s\x04\0\x06config\x01@\x03\0\x1dkelson:scheduler/tables@0.1.2\x05\0\x01\
+B/\x01py\x01pw\x01@\x06\x05group\0\x08workload\x01\x0ageneration\x01\x08template\
+\0\x04slot\0\x05offer\0\x01\0\x04\0\x06launch\x01\x02\x01ps\x01@\x03\x03row\0\x04\
+name\x03\x05value\x03\x01\0\x04\0\x12launch-environment\x01\x04\x01@\x03\x03row\0\
+\x04name\x03\x06amount\x01\x01\0\x04\0\x10launch-resources\x01\x05\x01@\x03\x05g\
+roup\0\x04task\x01\x06reason\0\x01\0\x04\0\x04kill\x01\x06\x01@\x02\x05group\0\x04\
+task\x01\x01\0\x04\0\x06forget\x01\x07\x01@\x07\x05groupy\x08workloadw\x0agenera\
+tionw\x06healthy\x07rollouty\x06reasons\x07messages\x01\0\x04\0\x0aset-status\x01\
+\x08\x01@\x03\x05groupy\x08workloadw\x0agenerationw\x01\0\x04\0\x13set-good-gene\
+ration\x01\x09\x01@\x04\x05groupy\x08workloadw\x0agenerationw\x06reasons\x01\0\x04\
+\0\x0aquarantine\x01\x0a\x01j\x01s\x01s\x01@\x03\x05groupy\x04callw\x06answer\x0b\
+\x01\0\x04\0\x05reply\x01\x0c\x01@\x03\x05groupy\x04taskw\x04bodys\x01\0\x04\0\x04\
+send\x01\x0d\x01pz\x01@\x07\x03key\x01\x08workload\x01\x0ageneration\x01\x08temp\
+late\0\x05count\0\x09placement\0\x08priority\x0e\x01\0\x04\0\x06demand\x01\x0f\x04\
+\0\x0dchange-demand\x01\x0f\x01@\x02\x03key\x01\x05agent\0\x01\0\x04\0\x0cdemand\
+-agent\x01\x10\x01@\x02\x03key\x01\x04most\0\x01\0\x04\0\x0edemand-choices\x01\x11\
+\x01@\x03\x03key\x01\x03min\0\x05until\x01\x01\0\x04\0\x0fdemand-together\x01\x12\
+\x01@\x01\x03key\x01\x01\0\x04\0\x0edemand-sparing\x01\x13\x01@\0\0w\x04\0\x0aby\
+tes-left\x01\x14\x01@\0\0y\x04\0\x0foperations-left\x01\x15\x01@\0\0\0\x04\0\x06\
+prices\x01\x16\x01@\x01\x02atw\x01\0\x04\0\x07wake-at\x01\x17\x04\0\x0cwake-at-w\
+all\x01\x17\x01@\x02\x08workloadw\x04texts\x01\0\x04\0\x04note\x01\x18\x03\0\x1e\
+kelson:scheduler/outcome@0.1.2\x05\x01\x01B\x0d\x01p}\x01k\0\x01@\x01\x03keys\0\x01\
+\x04\0\x03get\x01\x02\x01@\x03\x05groupy\x03keys\x05value\0\x01\0\x04\0\x03set\x01\
+\x03\x01@\x02\x05groupy\x03keys\x01\0\x04\0\x06delete\x01\x04\x01@\0\0w\x04\0\x0a\
+bytes-left\x01\x05\x01ps\x01@\x02\x06prefixs\x05afters\0\x06\x04\0\x04list\x01\x07\
+\x03\0\x1ckelson:scheduler/state@0.1.2\x05\x02\x01B\x05\x01@\0\0w\x04\0\x03now\x01\
+\0\x04\0\x04wall\x01\0\x04\0\x04seed\x01\0\x04\0\x07turn-no\x01\0\x03\0\x1ckelso\
+n:scheduler/clock@0.1.2\x05\x03\x01B\x04\x01o\x02sw\x01p\0\x01@\0\0\x01\x04\0\x03\
+all\x01\x02\x03\0\x1dkelson:scheduler/limits@0.1.2\x05\x04\x01B\x02\x01@\x02\x05\
+levely\x04lines\x01\0\x04\0\x05write\x01\0\x03\0\x1akelson:scheduler/log@0.1.2\x05\
+\x05\x01B\x08\x01j\x01s\x01s\x01@\x02\x08questions\x09argumentss\0\0\x04\0\x03as\
+k\x01\x01\x01j\0\x01s\x01@\0\0\x02\x04\0\x07restore\x01\x03\x01@\x03\x03noww\x04\
+seedw\x07turn-now\0\x02\x04\0\x04turn\x01\x04\x04\0\x20kelson:scheduler/schedule\
+r@0.1.2\x05\x06\x04\0\x20kelson:scheduler/framework@0.1.2\x04\0\x0b\x0f\x01\0\x09\
+framework\x03\0\0\0G\x09producers\x01\x0cprocessed-by\x02\x0dwit-component\x070.\
+258.3\x10wit-bindgen-rust\x060.61.1";
         };
     };
 }
@@ -4274,13 +4632,13 @@ pub use __export_framework_impl as export_generated;
 #[rustfmt::skip]
 #[cfg(target_arch = "wasm32")]
 #[unsafe(
-    link_section = "component-type:wit-bindgen:0.61.1:kelson:scheduler@0.1.1:framework-with-all-of-its-exports-removed:encoded world"
+    link_section = "component-type:wit-bindgen:0.61.1:kelson:scheduler@0.1.2:framework-with-all-of-its-exports-removed:encoded world"
 )]
 #[doc(hidden)]
 #[allow(clippy::octal_escapes)]
-pub static __WIT_BINDGEN_COMPONENT_TYPE: [u8; 3245] = *b"\
-\0asm\x0d\0\x01\0\0\x19\x16wit-component-encoding\x04\0\x07\x8d\x18\x01A\x02\x01\
-A\x0c\x01BR\x01pw\x01py\x01r\x09\x02id\0\x0ageneration\0\x0fgood-generation\0\x16\
+pub static __WIT_BINDGEN_COMPONENT_TYPE: [u8; 3564] = *b"\
+\0asm\x0d\0\x01\0\0\x19\x16wit-component-encoding\x04\0\x07\xcc\x1a\x01A\x02\x01\
+A\x0c\x01BZ\x01pw\x01py\x01r\x09\x02id\0\x0ageneration\0\x0fgood-generation\0\x16\
 quarantined-generation\0\x0btemplate-id\0\x10good-template-id\0\x10generation-si\
 nce\0\x04kind\x01\x0eworkload-flags\x01\x04\0\x10workload-columns\x03\0\x02\x01p\
 z\x01r\x0e\x02id\0\x08workload\0\x0ageneration\0\x08template\x01\x0btemplate-id\0\
@@ -4299,56 +4657,61 @@ int-columns\x03\0\x16\x01r\x03\x05group\x01\x07subject\0\x06reason\x15\x04\0\x0f
 refusal-columns\x03\0\x18\x01r\x03\x09operation\x01\x04code\x01\x04slot\x01\x04\0\
 \x16refusal-detail-columns\x03\0\x1a\x01r\x04\x04call\0\x0acall-since\0\x04verb\x15\
 \x06caller\x15\x04\0\x0ccall-columns\x03\0\x1c\x01r\x03\x04task\0\x07message\0\x04\
-body\x15\x04\0\x0fmessage-columns\x03\0\x1e\x01@\x01\x04pagey\0\x03\x04\0\x09wor\
-kloads\x01\x20\x01ks\x01@\x02\x08workloadw\x0agenerationw\0!\x04\0\x0dworkload-s\
-pec\x01\"\x01@\x01\x08workloadw\0!\x04\0\x0dworkload-name\x01#\x01@\x01\x04pagey\
-\0\x06\x04\0\x05tasks\x01$\x01@\x01\x04pagey\0\0\x04\0\x0etask-deadlines\x01%\x01\
-@\x01\x04taskw\0!\x04\0\x08task-end\x01&\x01@\x01\x04task\0\0\x17\x04\0\x0etask-\
-endpoints\x01'\x01@\x01\x04pagey\0\x08\x04\0\x06agents\x01(\x01o\x02ss\x01p)\x01\
-k*\x01@\x01\x05agenty\0+\x04\0\x10agent-attributes\x01,\x01@\0\0\x15\x04\0\x0ere\
-source-names\x01-\x01@\x02\x04pagey\x05placey\0\x0a\x04\0\x0eagent-resource\x01.\
-\x01@\x02\x05agent\x01\x04names\0\x0c\x04\0\x0dagent-devices\x01/\x01@\x02\x05ag\
-ent\x01\x04names\0\x15\x04\0\x10agent-device-ids\x010\x01@\x04\x08workloadw\x0ag\
-enerationw\x08templatey\x04pagey\0\x0e\x04\0\x07volumes\x011\x01@\x04\x08workloa\
-dw\x0agenerationw\x08templatey\x05aftery\0\x10\x04\0\x0fsuitable-agents\x012\x01\
-@\x01\x04pagey\0\x12\x04\0\x06offers\x013\x01@\x01\x04pagey\0\x14\x04\0\x0doffer\
--demands\x014\x01@\x01\x04pagey\0\x19\x04\0\x08refusals\x015\x01@\x01\x04pagey\0\
-\x1b\x04\0\x0frefusal-details\x016\x01@\x01\x04pagey\0\x1d\x04\0\x05calls\x017\x01\
-@\x01\x04callw\0!\x04\0\x0ecall-arguments\x018\x01@\x01\x04pagey\0\x1f\x04\0\x08\
-messages\x019\x01@\0\0s\x04\0\x06config\x01:\x03\0\x1dkelson:scheduler/tables@0.\
-1.1\x05\0\x01B/\x01py\x01pw\x01@\x06\x05group\0\x08workload\x01\x0ageneration\x01\
-\x08template\0\x04slot\0\x05offer\0\x01\0\x04\0\x06launch\x01\x02\x01ps\x01@\x03\
-\x03row\0\x04name\x03\x05value\x03\x01\0\x04\0\x12launch-environment\x01\x04\x01\
-@\x03\x03row\0\x04name\x03\x06amount\x01\x01\0\x04\0\x10launch-resources\x01\x05\
-\x01@\x03\x05group\0\x04task\x01\x06reason\0\x01\0\x04\0\x04kill\x01\x06\x01@\x02\
-\x05group\0\x04task\x01\x01\0\x04\0\x06forget\x01\x07\x01@\x07\x05groupy\x08work\
-loadw\x0agenerationw\x06healthy\x07rollouty\x06reasons\x07messages\x01\0\x04\0\x0a\
-set-status\x01\x08\x01@\x03\x05groupy\x08workloadw\x0agenerationw\x01\0\x04\0\x13\
-set-good-generation\x01\x09\x01@\x04\x05groupy\x08workloadw\x0agenerationw\x06re\
-asons\x01\0\x04\0\x0aquarantine\x01\x0a\x01j\x01s\x01s\x01@\x03\x05groupy\x04cal\
-lw\x06answer\x0b\x01\0\x04\0\x05reply\x01\x0c\x01@\x03\x05groupy\x04taskw\x04bod\
-ys\x01\0\x04\0\x04send\x01\x0d\x01pz\x01@\x07\x03key\x01\x08workload\x01\x0agene\
-ration\x01\x08template\0\x05count\0\x09placement\0\x08priority\x0e\x01\0\x04\0\x06\
-demand\x01\x0f\x04\0\x0dchange-demand\x01\x0f\x01@\x02\x03key\x01\x05agent\0\x01\
-\0\x04\0\x0cdemand-agent\x01\x10\x01@\x02\x03key\x01\x04most\0\x01\0\x04\0\x0ede\
-mand-choices\x01\x11\x01@\x03\x03key\x01\x03min\0\x05until\x01\x01\0\x04\0\x0fde\
-mand-together\x01\x12\x01@\x01\x03key\x01\x01\0\x04\0\x0edemand-sparing\x01\x13\x01\
-@\0\0w\x04\0\x0abytes-left\x01\x14\x01@\0\0y\x04\0\x0foperations-left\x01\x15\x01\
-@\0\0\0\x04\0\x06prices\x01\x16\x01@\x01\x02atw\x01\0\x04\0\x07wake-at\x01\x17\x04\
-\0\x0cwake-at-wall\x01\x17\x01@\x02\x08workloadw\x04texts\x01\0\x04\0\x04note\x01\
-\x18\x03\0\x1ekelson:scheduler/outcome@0.1.1\x05\x01\x01B\x0d\x01p}\x01k\0\x01@\x01\
-\x03keys\0\x01\x04\0\x03get\x01\x02\x01@\x03\x05groupy\x03keys\x05value\0\x01\0\x04\
-\0\x03set\x01\x03\x01@\x02\x05groupy\x03keys\x01\0\x04\0\x06delete\x01\x04\x01@\0\
-\0w\x04\0\x0abytes-left\x01\x05\x01ps\x01@\x02\x06prefixs\x05afters\0\x06\x04\0\x04\
-list\x01\x07\x03\0\x1ckelson:scheduler/state@0.1.1\x05\x02\x01B\x05\x01@\0\0w\x04\
-\0\x03now\x01\0\x04\0\x04wall\x01\0\x04\0\x04seed\x01\0\x04\0\x07turn-no\x01\0\x03\
-\0\x1ckelson:scheduler/clock@0.1.1\x05\x03\x01B\x04\x01o\x02sw\x01p\0\x01@\0\0\x01\
-\x04\0\x03all\x01\x02\x03\0\x1dkelson:scheduler/limits@0.1.1\x05\x04\x01B\x02\x01\
-@\x02\x05levely\x04lines\x01\0\x04\0\x05write\x01\0\x03\0\x1akelson:scheduler/lo\
-g@0.1.1\x05\x05\x04\0@kelson:scheduler/framework-with-all-of-its-exports-removed\
-@0.1.1\x04\0\x0b/\x01\0)framework-with-all-of-its-exports-removed\x03\0\0\0G\x09\
-producers\x01\x0cprocessed-by\x02\x0dwit-component\x070.258.3\x10wit-bindgen-rus\
-t\x060.61.1";
+body\x15\x04\0\x0fmessage-columns\x03\0\x1e\x01r\x05\x04task\0\x06action\x01\x04\
+slot\x01\x05agent\x01\x07wake-at\0\x04\0\x11slot-plan-columns\x03\0\x20\x01r\x06\
+\x06health\x01\x07rollout\x01\x06reason\x15\x07message\x15\x07healthy\x01\x05sta\
+le\x01\x04\0\x13slot-status-columns\x03\0\"\x01@\x01\x04pagey\0\x03\x04\0\x09wor\
+kloads\x01$\x01ks\x01@\x02\x08workloadw\x0agenerationw\0%\x04\0\x0dworkload-spec\
+\x01&\x01@\x01\x08workloadw\0%\x04\0\x0dworkload-name\x01'\x01@\x01\x04pagey\0\x06\
+\x04\0\x05tasks\x01(\x01@\x01\x04pagey\0\0\x04\0\x0etask-deadlines\x01)\x01@\x01\
+\x04taskw\0%\x04\0\x08task-end\x01*\x01@\x01\x04task\0\0\x17\x04\0\x0etask-endpo\
+ints\x01+\x01@\x01\x04pagey\0\x08\x04\0\x06agents\x01,\x01o\x02ss\x01p-\x01k.\x01\
+@\x01\x05agenty\0/\x04\0\x10agent-attributes\x010\x01@\0\0\x15\x04\0\x0eresource\
+-names\x011\x01@\x02\x04pagey\x05placey\0\x0a\x04\0\x0eagent-resource\x012\x01@\x02\
+\x05agent\x01\x04names\0\x0c\x04\0\x0dagent-devices\x013\x01@\x02\x05agent\x01\x04\
+names\0\x15\x04\0\x10agent-device-ids\x014\x01@\x04\x08workloadw\x0agenerationw\x08\
+templatey\x04pagey\0\x0e\x04\0\x07volumes\x015\x01@\x04\x08workloadw\x0agenerati\
+onw\x08templatey\x05aftery\0\x10\x04\0\x0fsuitable-agents\x016\x01@\x09\x08workl\
+oadw\x05county\x07optionsy\x0fmax-unavailabley\x09max-surgey\x0bmin-healthyw\x0f\
+backoff-initialw\x0ebackoff-factory\x0bbackoff-maxw\0!\x04\0\x09slot-plan\x017\x01\
+@\x03\x08workloadw\x07waitingy\x05shapes\0#\x04\0\x0bslot-status\x018\x01@\x01\x04\
+pagey\0\x12\x04\0\x06offers\x019\x01@\x01\x04pagey\0\x14\x04\0\x0doffer-demands\x01\
+:\x01@\x01\x04pagey\0\x19\x04\0\x08refusals\x01;\x01@\x01\x04pagey\0\x1b\x04\0\x0f\
+refusal-details\x01<\x01@\x01\x04pagey\0\x1d\x04\0\x05calls\x01=\x01@\x01\x04cal\
+lw\0%\x04\0\x0ecall-arguments\x01>\x01@\x01\x04pagey\0\x1f\x04\0\x08messages\x01\
+?\x01@\0\0s\x04\0\x06config\x01@\x03\0\x1dkelson:scheduler/tables@0.1.2\x05\0\x01\
+B/\x01py\x01pw\x01@\x06\x05group\0\x08workload\x01\x0ageneration\x01\x08template\
+\0\x04slot\0\x05offer\0\x01\0\x04\0\x06launch\x01\x02\x01ps\x01@\x03\x03row\0\x04\
+name\x03\x05value\x03\x01\0\x04\0\x12launch-environment\x01\x04\x01@\x03\x03row\0\
+\x04name\x03\x06amount\x01\x01\0\x04\0\x10launch-resources\x01\x05\x01@\x03\x05g\
+roup\0\x04task\x01\x06reason\0\x01\0\x04\0\x04kill\x01\x06\x01@\x02\x05group\0\x04\
+task\x01\x01\0\x04\0\x06forget\x01\x07\x01@\x07\x05groupy\x08workloadw\x0agenera\
+tionw\x06healthy\x07rollouty\x06reasons\x07messages\x01\0\x04\0\x0aset-status\x01\
+\x08\x01@\x03\x05groupy\x08workloadw\x0agenerationw\x01\0\x04\0\x13set-good-gene\
+ration\x01\x09\x01@\x04\x05groupy\x08workloadw\x0agenerationw\x06reasons\x01\0\x04\
+\0\x0aquarantine\x01\x0a\x01j\x01s\x01s\x01@\x03\x05groupy\x04callw\x06answer\x0b\
+\x01\0\x04\0\x05reply\x01\x0c\x01@\x03\x05groupy\x04taskw\x04bodys\x01\0\x04\0\x04\
+send\x01\x0d\x01pz\x01@\x07\x03key\x01\x08workload\x01\x0ageneration\x01\x08temp\
+late\0\x05count\0\x09placement\0\x08priority\x0e\x01\0\x04\0\x06demand\x01\x0f\x04\
+\0\x0dchange-demand\x01\x0f\x01@\x02\x03key\x01\x05agent\0\x01\0\x04\0\x0cdemand\
+-agent\x01\x10\x01@\x02\x03key\x01\x04most\0\x01\0\x04\0\x0edemand-choices\x01\x11\
+\x01@\x03\x03key\x01\x03min\0\x05until\x01\x01\0\x04\0\x0fdemand-together\x01\x12\
+\x01@\x01\x03key\x01\x01\0\x04\0\x0edemand-sparing\x01\x13\x01@\0\0w\x04\0\x0aby\
+tes-left\x01\x14\x01@\0\0y\x04\0\x0foperations-left\x01\x15\x01@\0\0\0\x04\0\x06\
+prices\x01\x16\x01@\x01\x02atw\x01\0\x04\0\x07wake-at\x01\x17\x04\0\x0cwake-at-w\
+all\x01\x17\x01@\x02\x08workloadw\x04texts\x01\0\x04\0\x04note\x01\x18\x03\0\x1e\
+kelson:scheduler/outcome@0.1.2\x05\x01\x01B\x0d\x01p}\x01k\0\x01@\x01\x03keys\0\x01\
+\x04\0\x03get\x01\x02\x01@\x03\x05groupy\x03keys\x05value\0\x01\0\x04\0\x03set\x01\
+\x03\x01@\x02\x05groupy\x03keys\x01\0\x04\0\x06delete\x01\x04\x01@\0\0w\x04\0\x0a\
+bytes-left\x01\x05\x01ps\x01@\x02\x06prefixs\x05afters\0\x06\x04\0\x04list\x01\x07\
+\x03\0\x1ckelson:scheduler/state@0.1.2\x05\x02\x01B\x05\x01@\0\0w\x04\0\x03now\x01\
+\0\x04\0\x04wall\x01\0\x04\0\x04seed\x01\0\x04\0\x07turn-no\x01\0\x03\0\x1ckelso\
+n:scheduler/clock@0.1.2\x05\x03\x01B\x04\x01o\x02sw\x01p\0\x01@\0\0\x01\x04\0\x03\
+all\x01\x02\x03\0\x1dkelson:scheduler/limits@0.1.2\x05\x04\x01B\x02\x01@\x02\x05\
+levely\x04lines\x01\0\x04\0\x05write\x01\0\x03\0\x1akelson:scheduler/log@0.1.2\x05\
+\x05\x04\0@kelson:scheduler/framework-with-all-of-its-exports-removed@0.1.2\x04\0\
+\x0b/\x01\0)framework-with-all-of-its-exports-removed\x03\0\0\0G\x09producers\x01\
+\x0cprocessed-by\x02\x0dwit-component\x070.258.3\x10wit-bindgen-rust\x060.61.1";
 #[inline(never)]
 #[doc(hidden)]
 pub fn __link_custom_section_describing_imports() {

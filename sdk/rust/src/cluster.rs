@@ -155,7 +155,8 @@ impl Cluster {
     }
 
     /// Inserts or updates a workload.
-    pub(crate) fn put_workload(&mut self, row: Workload, name: impl FnOnce() -> String) {
+    #[doc(hidden)]
+    pub fn put_workload(&mut self, row: Workload, name: impl FnOnce() -> String) {
         let name = self.names.get(row.id).cloned().unwrap_or_else(|| {
             let name = (row.kind, name());
             self.names.insert(row.id, name.clone());
@@ -174,7 +175,8 @@ impl Cluster {
 
     /// Inserts or updates a task, or removes it if the kernel has forgotten it.
     #[inline]
-    pub(crate) fn put_task(&mut self, row: Task, is_gone: bool) {
+    #[doc(hidden)]
+    pub fn put_task(&mut self, row: Task, is_gone: bool) {
         let mut place = row.key();
         if is_gone {
             let Some(known) = self.places.remove(row.id) else {
@@ -195,8 +197,14 @@ impl Cluster {
     /// Inserts or updates an agent.
     #[inline]
     pub(crate) fn put_agent(&mut self, row: Agent) {
-        let (id, state) = (row.id, row.state);
+        self.put_agent_state(row.id, row.state);
         self.agents.put(row);
+    }
+
+    /// Updates only whether an agent is reachable or draining.
+    #[inline]
+    #[doc(hidden)]
+    pub fn put_agent_state(&mut self, id: u32, state: AgentState) {
         let before = match state {
             AgentState::Ready => self.unready.remove(&id),
             _ => self.unready.insert(id, state),
@@ -207,7 +215,8 @@ impl Cluster {
     }
 
     /// Ends a turn: drops removed workloads that have no tasks, and clears the changes.
-    pub(crate) fn settle(&mut self) {
+    #[doc(hidden)]
+    pub fn settle(&mut self) {
         for id in std::mem::take(&mut self.changes.workloads) {
             let is_over = self.workloads.get(id).is_some_and(|row| row.is_gone)
                 && self.tasks_of(id).next().is_none();

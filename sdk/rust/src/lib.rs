@@ -36,6 +36,8 @@ mod offers;
 mod operation_columns;
 mod panic_hook;
 mod place;
+#[doc(hidden)]
+pub mod planning;
 mod problem;
 pub mod quantity;
 mod rows;
@@ -45,6 +47,8 @@ mod scheduler;
 mod scheduler_api;
 pub mod schema;
 mod settled_slots;
+mod slot_plan;
+mod slot_planner;
 mod slots;
 mod spec;
 #[cfg(not(target_arch = "wasm32"))]
@@ -57,6 +61,7 @@ pub mod template;
 pub mod testing;
 mod turn;
 mod work;
+mod workload_view;
 
 pub use amount::Amount;
 pub use backoff::Backoff;

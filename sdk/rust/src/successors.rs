@@ -6,6 +6,7 @@ use crate::columns::SuitableColumns;
 use crate::rows::Task;
 use crate::template::list;
 use crate::work::Work;
+use crate::workload_view::WorkloadView;
 
 /// Bits of `suitable-flags`.
 const OPEN: u32 = 1;
@@ -61,53 +62,63 @@ impl Successors {
 
     /// Checks the task's own agent.
     pub fn in_place(&mut self, work: &Work<'_, '_>, task: &Task) -> Fit {
-        match self.flags(work, task.agent) {
-            Some(flags) => fit(flags, NO_IN_PLACE, NOT_ALL_IN_PLACE),
-            None if self.avoids_itself(work) => Fit::Alone,
-            None => Fit::Nowhere,
-        }
+        self.fit_in_place(&work.view(), task)
     }
 
     /// Checks all agents, except the task's own if the task must leave it.
     pub fn anywhere(&mut self, work: &Work<'_, '_>, task: &Task) -> Fit {
-        let here = match work.cluster.has_to_go(task) {
-            true => Fit::Nowhere,
-            false => self.in_place(work, task),
-        };
-        if here == Fit::Always {
-            return here;
-        }
-        let others = self
-            .free(work)
-            .iter()
-            .filter(|(agent, _)| *agent != task.agent);
-        others.map(|(_, fit)| *fit).fold(here, Fit::max)
+        self.fit_anywhere(&work.view(), task)
     }
 
     /// Whether the task's agent could take a successor once all outdated tasks have stopped.
     pub fn fits_after_all(&mut self, work: &Work<'_, '_>, task: &Task) -> bool {
-        let flags = self.flags(work, task.agent).filter(|it| it & OPEN != 0);
+        let flags = self
+            .flags(&work.view(), task.agent)
+            .filter(|it| it & OPEN != 0);
         flags.is_some_and(|it| it & NO_IN_PLACE == 0 || it & AFTER_ALL != 0)
     }
 
     /// Whether `unique` or `maxPer` keeps a successor off the task's agent until the task has
     /// stopped.
     pub fn is_at_limit(&mut self, work: &Work<'_, '_>, task: &Task) -> bool {
-        self.flags(work, task.agent)
+        self.flags(&work.view(), task.agent)
             .is_some_and(|it| it & AT_LIMIT != 0)
     }
 
     /// Whether some agent could take a successor without stopping a task.
     pub fn has_free_capacity(&mut self, work: &Work<'_, '_>) -> bool {
-        !self.free(work).is_empty()
+        !self.free(&work.view()).is_empty()
     }
 
-    fn free(&mut self, work: &Work<'_, '_>) -> &[(u32, Fit)] {
+    pub(crate) fn fit_in_place(&mut self, view: &WorkloadView<'_>, task: &Task) -> Fit {
+        match self.flags(view, task.agent) {
+            Some(flags) => fit(flags, NO_IN_PLACE, NOT_ALL_IN_PLACE),
+            None if self.avoids_itself(view) => Fit::Alone,
+            None => Fit::Nowhere,
+        }
+    }
+
+    pub(crate) fn fit_anywhere(&mut self, view: &WorkloadView<'_>, task: &Task) -> Fit {
+        let here = match view.cluster.has_to_go(task) {
+            true => Fit::Nowhere,
+            false => self.fit_in_place(view, task),
+        };
+        if here == Fit::Always {
+            return here;
+        }
+        let others = self
+            .free(view)
+            .iter()
+            .filter(|(agent, _)| *agent != task.agent);
+        others.map(|(_, fit)| *fit).fold(here, Fit::max)
+    }
+
+    fn free(&mut self, view: &WorkloadView<'_>) -> &[(u32, Fit)] {
         let free = self.free.take().unwrap_or_else(|| {
             let first = self.templates.first().copied().unwrap_or(0);
             let (mut free, mut after) = (Vec::new(), 0);
             loop {
-                let page = self.page(work, first, after);
+                let page = self.page(view, first, after);
                 let Some(last) = page.agent.last().copied().filter(|_| free.len() < 2) else {
                     return free;
                 };
@@ -115,7 +126,7 @@ impl Successors {
                 let rows = rows.filter(|(id, bits)| **id > after && **bits & NO_FREE == 0);
                 let agents: Vec<u32> = rows.map(|(id, _)| *id).collect();
                 let fits = agents.into_iter().filter_map(|agent| {
-                    let fit = fit(self.flags(work, agent)?, NO_FREE, NOT_ALL_FREE);
+                    let fit = fit(self.flags(view, agent)?, NO_FREE, NOT_ALL_FREE);
                     (fit != Fit::Nowhere).then_some((agent, fit))
                 });
                 free.extend(fits.take(2));
@@ -126,11 +137,11 @@ impl Successors {
     }
 
     /// Combines an agent's bits for all templates; nothing if it does not match one of them.
-    fn flags(&mut self, work: &Work<'_, '_>, agent: u32) -> Option<u32> {
+    fn flags(&mut self, view: &WorkloadView<'_>, agent: u32) -> Option<u32> {
         let mut flags = 0;
         for index in 0..self.templates.len() {
             let template = *self.templates.get(index)?;
-            let page = self.page(work, template, agent.saturating_sub(1));
+            let page = self.page(view, template, agent.saturating_sub(1));
             flags |= page
                 .suitable_flags
                 .get(page.agent.binary_search(&agent).ok()?)?;
@@ -139,11 +150,9 @@ impl Successors {
     }
 
     /// Returns the page with the first matching agent after `agent`, or an empty one.
-    fn page(&mut self, work: &Work<'_, '_>, template: u32, agent: u32) -> &SuitableColumns {
-        let read = |after| {
-            let api = work.turn.read.api;
-            api.suitable_agents(work.row.id, self.generation, template, after)
-        };
+    fn page(&mut self, view: &WorkloadView<'_>, template: u32, agent: u32) -> &SuitableColumns {
+        let (lookups, id) = (view.lookups, view.row.id);
+        let read = |after| lookups.suitable_after(id, self.generation, template, after);
         // The first read starts at the agent, which serves a single replacement with one call.
         // Later ones continue a known page or start at 0, which bounds the number of calls.
         let mut known = self.pages.range((template, 0)..=(template, agent));
@@ -166,12 +175,11 @@ impl Successors {
 
     /// Whether a `without` constraint names the workload itself. The kernel then lists none of its
     /// agents, although each matches again once its task has stopped.
-    fn avoids_itself(&mut self, work: &Work<'_, '_>) -> bool {
+    fn avoids_itself(&mut self, view: &WorkloadView<'_>) -> bool {
         *self.avoids_itself.get_or_insert_with(|| {
-            let spec = work
-                .turn
-                .read
-                .spec(work.row.id, self.generation)
+            let spec = view
+                .lookups
+                .spec(view.row.id, self.generation)
                 .unwrap_or_default();
             let items = spec
                 .as_object()
@@ -184,7 +192,7 @@ impl Successors {
             rules
                 .flat_map(list)
                 .filter_map(|it| it.get("without")?.as_str()?.split_once('/'))
-                .any(|(_, name)| name == work.name())
+                .any(|(_, name)| name == view.name())
         })
     }
 }

@@ -55,6 +55,21 @@ impl Arguments<'_> {
     }
 }
 
+fn slot_plan(a: &Arguments<'_>) -> Value {
+    let plan = tables::slot_plan(
+        a.number(0),
+        a.small(1),
+        a.small(2),
+        a.small(3),
+        a.small(4),
+        a.number(5),
+        a.number(6),
+        a.small(7),
+        a.number(8),
+    );
+    record!(plan, task, action, slot, agent, wake_at)
+}
+
 fn items(list: &Value) -> &[Value] {
     list.as_array().map_or(&[], Vec::as_slice)
 }
@@ -141,6 +156,16 @@ fn columns(name: &str, a: &Arguments<'_>) -> Option<Value> {
             tables::suitable_agents(a.number(0), a.number(1), a.small(2), a.small(3)),
             agent,
             suitable_flags
+        ),
+        "tables.slot-plan" => slot_plan(a),
+        "tables.slot-status" => record!(
+            tables::slot_status(a.number(0), a.small(1), a.text(2)),
+            health,
+            rollout,
+            reason,
+            message,
+            healthy,
+            stale
         ),
         "tables.offers" => record!(tables::offers(a.small(0)), offer, key, agent, count),
         "tables.offer-demands" => record!(

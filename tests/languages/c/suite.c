@@ -136,6 +136,12 @@ static value reads(const char *name, value *a) {
     TABLE("tables.suitable-agents", suitable,
           CALL(tables_suitable_agents, N(0), N(1), N(2), N(3), &got), NUMBERS(agent),
           NUMBERS(suitable_flags));
+    TABLE("tables.slot-plan", slot_plan,
+          CALL(tables_slot_plan, N(0), N(1), N(2), N(3), N(4), N(5), N(6), N(7), N(8), &got),
+          NUMBERS(task), NUMBERS(action), NUMBERS(slot), NUMBERS(agent), NUMBERS(wake_at));
+    TABLE("tables.slot-status", slot_status, CALL(tables_slot_status, N(0), N(1), S(2), &got),
+          NUMBERS(health), NUMBERS(rollout), TEXTS(reason), TEXTS(message), NUMBERS(healthy),
+          NUMBERS(stale));
     TABLE("tables.offers", offer, CALL(tables_offers, N(0), &got), NUMBERS(offer), NUMBERS(key),
           NUMBERS(agent), NUMBERS(count));
     TABLE("tables.offer-demands", offer_demand, CALL(tables_offer_demands, N(0), &got),

@@ -44,6 +44,8 @@ var functions = map[string]any{
 	"tables.agent-device-ids":     tables.AgentDeviceIds,
 	"tables.volumes":              tables.Volumes,
 	"tables.suitable-agents":      tables.SuitableAgents,
+	"tables.slot-plan":            tables.SlotPlan,
+	"tables.slot-status":          tables.SlotStatus,
 	"tables.offers":               tables.Offers,
 	"tables.offer-demands":        tables.OfferDemands,
 	"tables.refusals":             tables.Refusals,

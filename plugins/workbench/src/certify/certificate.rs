@@ -168,7 +168,7 @@ pub fn certify(
         version: subject.description.version.clone(),
         component: subject.digest.clone(),
         previous: options.previous.map(|it| it.digest.clone()),
-        treaty: "kelson:scheduler@0.1.1",
+        treaty: "kelson:scheduler@0.1.2",
         checker: env!("CARGO_PKG_VERSION"),
         level: reached.filter(|_| options.only.is_none()),
         seeds: options.seeds,

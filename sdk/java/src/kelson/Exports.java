@@ -6,7 +6,7 @@ import org.teavm.interop.Import;
 
 /** The component's entry points. They call the project's {@code scheduler.Scheduler.create()}. */
 public final class Exports {
-    private static final String PREFIX = "kelson:scheduler/scheduler@0.1.1#";
+    private static final String PREFIX = "kelson:scheduler/scheduler@0.1.2#";
 
     private static Instance instance;
 

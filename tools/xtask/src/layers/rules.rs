@@ -171,10 +171,11 @@ pub(crate) const CRATES: &[CrateRule] = &[
     ),
     rule(
         "kelson-plugin-host",
-        // The builder makes the schedulers of its tests.
+        // The SDK has the slot planner. The builder makes the schedulers of its tests.
         &[
             "kelson-model",
             "kelson-scheduler-api",
+            "kelson-sdk",
             "kelson-plugins-builder",
         ],
     ),

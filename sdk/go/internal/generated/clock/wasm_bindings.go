@@ -4,7 +4,7 @@
 
 package clock
 
-//go:wasmimport kelson:scheduler/clock@0.1.1 now
+//go:wasmimport kelson:scheduler/clock@0.1.2 now
 func wasm_import_now() int64
 
 func Now() uint64 {
@@ -12,7 +12,7 @@ func Now() uint64 {
 	return uint64(result)
 }
 
-//go:wasmimport kelson:scheduler/clock@0.1.1 wall
+//go:wasmimport kelson:scheduler/clock@0.1.2 wall
 func wasm_import_wall() int64
 
 func Wall() uint64 {
@@ -20,7 +20,7 @@ func Wall() uint64 {
 	return uint64(result)
 }
 
-//go:wasmimport kelson:scheduler/clock@0.1.1 seed
+//go:wasmimport kelson:scheduler/clock@0.1.2 seed
 func wasm_import_seed() int64
 
 func Seed() uint64 {
@@ -28,7 +28,7 @@ func Seed() uint64 {
 	return uint64(result)
 }
 
-//go:wasmimport kelson:scheduler/clock@0.1.1 turn-no
+//go:wasmimport kelson:scheduler/clock@0.1.2 turn-no
 func wasm_import_turn_no() int64
 
 func TurnNo() uint64 {

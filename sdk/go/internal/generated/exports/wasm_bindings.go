@@ -16,7 +16,7 @@ var exportReturnArea = uintptr(wit.Allocate(&staticPinner, 12, 4))
 
 var syncExportPinner = wit.Pinner{}
 
-//go:wasmexport kelson:scheduler/scheduler@0.1.1#ask
+//go:wasmexport kelson:scheduler/scheduler@0.1.2#ask
 func wasm_export_kelson_scheduler_scheduler_ask(arg0 uintptr, arg1 uint32, arg2 uintptr, arg3 uint32) uintptr {
 	pinner := &syncExportPinner
 	value := unsafe.String((*uint8)(unsafe.Pointer(arg0)), arg1)
@@ -44,12 +44,12 @@ func wasm_export_kelson_scheduler_scheduler_ask(arg0 uintptr, arg1 uint32, arg2 
 	return exportReturnArea
 }
 
-//go:wasmexport cabi_post_kelson:scheduler/scheduler@0.1.1#ask
+//go:wasmexport cabi_post_kelson:scheduler/scheduler@0.1.2#ask
 func wasm_export_post_return_kelson_scheduler_scheduler_ask(result uintptr) {
 	syncExportPinner.Unpin()
 }
 
-//go:wasmexport kelson:scheduler/scheduler@0.1.1#restore
+//go:wasmexport kelson:scheduler/scheduler@0.1.2#restore
 func wasm_export_kelson_scheduler_scheduler_restore() uintptr {
 	pinner := &syncExportPinner
 	result := exported.Restore()
@@ -69,12 +69,12 @@ func wasm_export_kelson_scheduler_scheduler_restore() uintptr {
 	return exportReturnArea
 }
 
-//go:wasmexport cabi_post_kelson:scheduler/scheduler@0.1.1#restore
+//go:wasmexport cabi_post_kelson:scheduler/scheduler@0.1.2#restore
 func wasm_export_post_return_kelson_scheduler_scheduler_restore(result uintptr) {
 	syncExportPinner.Unpin()
 }
 
-//go:wasmexport kelson:scheduler/scheduler@0.1.1#turn
+//go:wasmexport kelson:scheduler/scheduler@0.1.2#turn
 func wasm_export_kelson_scheduler_scheduler_turn(arg0 int64, arg1 int64, arg2 int64) uintptr {
 	pinner := &syncExportPinner
 	result := exported.Turn(uint64(arg0), uint64(arg1), uint64(arg2))
@@ -94,7 +94,7 @@ func wasm_export_kelson_scheduler_scheduler_turn(arg0 int64, arg1 int64, arg2 in
 	return exportReturnArea
 }
 
-//go:wasmexport cabi_post_kelson:scheduler/scheduler@0.1.1#turn
+//go:wasmexport cabi_post_kelson:scheduler/scheduler@0.1.2#turn
 func wasm_export_post_return_kelson_scheduler_scheduler_turn(result uintptr) {
 	syncExportPinner.Unpin()
 }

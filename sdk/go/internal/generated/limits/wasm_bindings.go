@@ -9,7 +9,7 @@ import (
 	"unsafe"
 )
 
-//go:wasmimport kelson:scheduler/limits@0.1.1 all
+//go:wasmimport kelson:scheduler/limits@0.1.2 all
 func wasm_import_all(arg0 uintptr)
 
 func All() []wit.Tuple2[string, uint64] {

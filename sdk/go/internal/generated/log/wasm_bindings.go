@@ -9,7 +9,7 @@ import (
 	"unsafe"
 )
 
-//go:wasmimport kelson:scheduler/log@0.1.1 write
+//go:wasmimport kelson:scheduler/log@0.1.2 write
 func wasm_import_write(arg0 int32, arg1 uintptr, arg2 uint32)
 
 func Write(level uint32, line string) {

@@ -9,7 +9,7 @@ import (
 	"unsafe"
 )
 
-//go:wasmimport kelson:scheduler/outcome@0.1.1 launch
+//go:wasmimport kelson:scheduler/outcome@0.1.2 launch
 func wasm_import_launch(arg0 uintptr, arg1 uint32, arg2 uintptr, arg3 uint32, arg4 uintptr, arg5 uint32, arg6 uintptr, arg7 uint32, arg8 uintptr, arg9 uint32, arg10 uintptr, arg11 uint32)
 
 func Launch(group []uint32, workload []uint64, generation []uint64, template []uint32, slot []uint32, offer []uint32) {
@@ -30,7 +30,7 @@ func Launch(group []uint32, workload []uint64, generation []uint64, template []u
 	wasm_import_launch(uintptr(data), uint32(len(group)), uintptr(data0), uint32(len(workload)), uintptr(data1), uint32(len(generation)), uintptr(data2), uint32(len(template)), uintptr(data3), uint32(len(slot)), uintptr(data4), uint32(len(offer)))
 }
 
-//go:wasmimport kelson:scheduler/outcome@0.1.1 launch-environment
+//go:wasmimport kelson:scheduler/outcome@0.1.2 launch-environment
 func wasm_import_launch_environment(arg0 uintptr, arg1 uint32, arg2 uintptr, arg3 uint32, arg4 uintptr, arg5 uint32)
 
 func LaunchEnvironment(row []uint32, name []string, value []string) {
@@ -61,7 +61,7 @@ func LaunchEnvironment(row []uint32, name []string, value []string) {
 	wasm_import_launch_environment(uintptr(data), uint32(len(row)), uintptr(result), length, uintptr(result2), length3)
 }
 
-//go:wasmimport kelson:scheduler/outcome@0.1.1 launch-resources
+//go:wasmimport kelson:scheduler/outcome@0.1.2 launch-resources
 func wasm_import_launch_resources(arg0 uintptr, arg1 uint32, arg2 uintptr, arg3 uint32, arg4 uintptr, arg5 uint32)
 
 func LaunchResources(row []uint32, name []string, amount []uint64) {
@@ -84,7 +84,7 @@ func LaunchResources(row []uint32, name []string, amount []uint64) {
 	wasm_import_launch_resources(uintptr(data), uint32(len(row)), uintptr(result), length, uintptr(data0), uint32(len(amount)))
 }
 
-//go:wasmimport kelson:scheduler/outcome@0.1.1 kill
+//go:wasmimport kelson:scheduler/outcome@0.1.2 kill
 func wasm_import_kill(arg0 uintptr, arg1 uint32, arg2 uintptr, arg3 uint32, arg4 uintptr, arg5 uint32)
 
 func Kill(group []uint32, task []uint64, reason []uint32) {
@@ -99,7 +99,7 @@ func Kill(group []uint32, task []uint64, reason []uint32) {
 	wasm_import_kill(uintptr(data), uint32(len(group)), uintptr(data0), uint32(len(task)), uintptr(data1), uint32(len(reason)))
 }
 
-//go:wasmimport kelson:scheduler/outcome@0.1.1 forget
+//go:wasmimport kelson:scheduler/outcome@0.1.2 forget
 func wasm_import_forget(arg0 uintptr, arg1 uint32, arg2 uintptr, arg3 uint32)
 
 func Forget(group []uint32, task []uint64) {
@@ -112,7 +112,7 @@ func Forget(group []uint32, task []uint64) {
 	wasm_import_forget(uintptr(data), uint32(len(group)), uintptr(data0), uint32(len(task)))
 }
 
-//go:wasmimport kelson:scheduler/outcome@0.1.1 set-status
+//go:wasmimport kelson:scheduler/outcome@0.1.2 set-status
 func wasm_import_set_status(arg0 int32, arg1 int64, arg2 int64, arg3 int32, arg4 int32, arg5 uintptr, arg6 uint32, arg7 uintptr, arg8 uint32)
 
 func SetStatus(group uint32, workload uint64, generation uint64, health uint32, rollout uint32, reason string, message string) {
@@ -125,14 +125,14 @@ func SetStatus(group uint32, workload uint64, generation uint64, health uint32, 
 	wasm_import_set_status(int32(group), int64(workload), int64(generation), int32(health), int32(rollout), uintptr(utf8), uint32(len(reason)), uintptr(utf80), uint32(len(message)))
 }
 
-//go:wasmimport kelson:scheduler/outcome@0.1.1 set-good-generation
+//go:wasmimport kelson:scheduler/outcome@0.1.2 set-good-generation
 func wasm_import_set_good_generation(arg0 int32, arg1 int64, arg2 int64)
 
 func SetGoodGeneration(group uint32, workload uint64, generation uint64) {
 	wasm_import_set_good_generation(int32(group), int64(workload), int64(generation))
 }
 
-//go:wasmimport kelson:scheduler/outcome@0.1.1 quarantine
+//go:wasmimport kelson:scheduler/outcome@0.1.2 quarantine
 func wasm_import_quarantine(arg0 int32, arg1 int64, arg2 int64, arg3 uintptr, arg4 uint32)
 
 func Quarantine(group uint32, workload uint64, generation uint64, reason string) {
@@ -143,7 +143,7 @@ func Quarantine(group uint32, workload uint64, generation uint64, reason string)
 	wasm_import_quarantine(int32(group), int64(workload), int64(generation), uintptr(utf8), uint32(len(reason)))
 }
 
-//go:wasmimport kelson:scheduler/outcome@0.1.1 reply
+//go:wasmimport kelson:scheduler/outcome@0.1.2 reply
 func wasm_import_reply(arg0 int32, arg1 int64, arg2 int32, arg3 uintptr, arg4 uint32)
 
 func Reply(group uint32, call uint64, answer wit.Result[string, string]) {
@@ -173,7 +173,7 @@ func Reply(group uint32, call uint64, answer wit.Result[string, string]) {
 	wasm_import_reply(int32(group), int64(call), option, option1, option2)
 }
 
-//go:wasmimport kelson:scheduler/outcome@0.1.1 send
+//go:wasmimport kelson:scheduler/outcome@0.1.2 send
 func wasm_import_send(arg0 int32, arg1 int64, arg2 uintptr, arg3 uint32)
 
 func Send(group uint32, task uint64, body string) {
@@ -184,7 +184,7 @@ func Send(group uint32, task uint64, body string) {
 	wasm_import_send(int32(group), int64(task), uintptr(utf8), uint32(len(body)))
 }
 
-//go:wasmimport kelson:scheduler/outcome@0.1.1 demand
+//go:wasmimport kelson:scheduler/outcome@0.1.2 demand
 func wasm_import_demand(arg0 uintptr, arg1 uint32, arg2 uintptr, arg3 uint32, arg4 uintptr, arg5 uint32, arg6 uintptr, arg7 uint32, arg8 uintptr, arg9 uint32, arg10 uintptr, arg11 uint32, arg12 uintptr, arg13 uint32)
 
 func Demand(key []uint64, workload []uint64, generation []uint64, template []uint32, count []uint32, placement []uint32, priority []int32) {
@@ -207,7 +207,7 @@ func Demand(key []uint64, workload []uint64, generation []uint64, template []uin
 	wasm_import_demand(uintptr(data), uint32(len(key)), uintptr(data0), uint32(len(workload)), uintptr(data1), uint32(len(generation)), uintptr(data2), uint32(len(template)), uintptr(data3), uint32(len(count)), uintptr(data4), uint32(len(placement)), uintptr(data5), uint32(len(priority)))
 }
 
-//go:wasmimport kelson:scheduler/outcome@0.1.1 change-demand
+//go:wasmimport kelson:scheduler/outcome@0.1.2 change-demand
 func wasm_import_change_demand(arg0 uintptr, arg1 uint32, arg2 uintptr, arg3 uint32, arg4 uintptr, arg5 uint32, arg6 uintptr, arg7 uint32, arg8 uintptr, arg9 uint32, arg10 uintptr, arg11 uint32, arg12 uintptr, arg13 uint32)
 
 func ChangeDemand(key []uint64, workload []uint64, generation []uint64, template []uint32, count []uint32, placement []uint32, priority []int32) {
@@ -230,7 +230,7 @@ func ChangeDemand(key []uint64, workload []uint64, generation []uint64, template
 	wasm_import_change_demand(uintptr(data), uint32(len(key)), uintptr(data0), uint32(len(workload)), uintptr(data1), uint32(len(generation)), uintptr(data2), uint32(len(template)), uintptr(data3), uint32(len(count)), uintptr(data4), uint32(len(placement)), uintptr(data5), uint32(len(priority)))
 }
 
-//go:wasmimport kelson:scheduler/outcome@0.1.1 demand-agent
+//go:wasmimport kelson:scheduler/outcome@0.1.2 demand-agent
 func wasm_import_demand_agent(arg0 uintptr, arg1 uint32, arg2 uintptr, arg3 uint32)
 
 func DemandAgent(key []uint64, agent []uint32) {
@@ -243,7 +243,7 @@ func DemandAgent(key []uint64, agent []uint32) {
 	wasm_import_demand_agent(uintptr(data), uint32(len(key)), uintptr(data0), uint32(len(agent)))
 }
 
-//go:wasmimport kelson:scheduler/outcome@0.1.1 demand-choices
+//go:wasmimport kelson:scheduler/outcome@0.1.2 demand-choices
 func wasm_import_demand_choices(arg0 uintptr, arg1 uint32, arg2 uintptr, arg3 uint32)
 
 func DemandChoices(key []uint64, most []uint32) {
@@ -256,7 +256,7 @@ func DemandChoices(key []uint64, most []uint32) {
 	wasm_import_demand_choices(uintptr(data), uint32(len(key)), uintptr(data0), uint32(len(most)))
 }
 
-//go:wasmimport kelson:scheduler/outcome@0.1.1 demand-together
+//go:wasmimport kelson:scheduler/outcome@0.1.2 demand-together
 func wasm_import_demand_together(arg0 uintptr, arg1 uint32, arg2 uintptr, arg3 uint32, arg4 uintptr, arg5 uint32)
 
 func DemandTogether(key []uint64, min []uint32, until []uint64) {
@@ -271,7 +271,7 @@ func DemandTogether(key []uint64, min []uint32, until []uint64) {
 	wasm_import_demand_together(uintptr(data), uint32(len(key)), uintptr(data0), uint32(len(min)), uintptr(data1), uint32(len(until)))
 }
 
-//go:wasmimport kelson:scheduler/outcome@0.1.1 demand-sparing
+//go:wasmimport kelson:scheduler/outcome@0.1.2 demand-sparing
 func wasm_import_demand_sparing(arg0 uintptr, arg1 uint32)
 
 func DemandSparing(key []uint64) {
@@ -282,7 +282,7 @@ func DemandSparing(key []uint64) {
 	wasm_import_demand_sparing(uintptr(data), uint32(len(key)))
 }
 
-//go:wasmimport kelson:scheduler/outcome@0.1.1 bytes-left
+//go:wasmimport kelson:scheduler/outcome@0.1.2 bytes-left
 func wasm_import_bytes_left() int64
 
 func BytesLeft() uint64 {
@@ -290,7 +290,7 @@ func BytesLeft() uint64 {
 	return uint64(result)
 }
 
-//go:wasmimport kelson:scheduler/outcome@0.1.1 operations-left
+//go:wasmimport kelson:scheduler/outcome@0.1.2 operations-left
 func wasm_import_operations_left() int32
 
 func OperationsLeft() uint32 {
@@ -298,7 +298,7 @@ func OperationsLeft() uint32 {
 	return uint32(result)
 }
 
-//go:wasmimport kelson:scheduler/outcome@0.1.1 prices
+//go:wasmimport kelson:scheduler/outcome@0.1.2 prices
 func wasm_import_prices(arg0 uintptr)
 
 func Prices() []uint32 {
@@ -311,21 +311,21 @@ func Prices() []uint32 {
 	return result
 }
 
-//go:wasmimport kelson:scheduler/outcome@0.1.1 wake-at
+//go:wasmimport kelson:scheduler/outcome@0.1.2 wake-at
 func wasm_import_wake_at(arg0 int64)
 
 func WakeAt(at uint64) {
 	wasm_import_wake_at(int64(at))
 }
 
-//go:wasmimport kelson:scheduler/outcome@0.1.1 wake-at-wall
+//go:wasmimport kelson:scheduler/outcome@0.1.2 wake-at-wall
 func wasm_import_wake_at_wall(arg0 int64)
 
 func WakeAtWall(at uint64) {
 	wasm_import_wake_at_wall(int64(at))
 }
 
-//go:wasmimport kelson:scheduler/outcome@0.1.1 note
+//go:wasmimport kelson:scheduler/outcome@0.1.2 note
 func wasm_import_note(arg0 int64, arg1 uintptr, arg2 uint32)
 
 func Note(workload uint64, text string) {

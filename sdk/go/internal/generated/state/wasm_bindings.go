@@ -9,7 +9,7 @@ import (
 	"unsafe"
 )
 
-//go:wasmimport kelson:scheduler/state@0.1.1 get
+//go:wasmimport kelson:scheduler/state@0.1.2 get
 func wasm_import_get(arg0 uintptr, arg1 uint32, arg2 uintptr)
 
 func Get(key string) wit.Option[[]uint8] {
@@ -33,7 +33,7 @@ func Get(key string) wit.Option[[]uint8] {
 	return result
 }
 
-//go:wasmimport kelson:scheduler/state@0.1.1 set
+//go:wasmimport kelson:scheduler/state@0.1.2 set
 func wasm_import_set(arg0 int32, arg1 uintptr, arg2 uint32, arg3 uintptr, arg4 uint32)
 
 func Set(group uint32, key string, value []uint8) {
@@ -46,7 +46,7 @@ func Set(group uint32, key string, value []uint8) {
 	wasm_import_set(int32(group), uintptr(utf8), uint32(len(key)), uintptr(data), uint32(len(value)))
 }
 
-//go:wasmimport kelson:scheduler/state@0.1.1 delete
+//go:wasmimport kelson:scheduler/state@0.1.2 delete
 func wasm_import_delete(arg0 int32, arg1 uintptr, arg2 uint32)
 
 func Delete(group uint32, key string) {
@@ -57,7 +57,7 @@ func Delete(group uint32, key string) {
 	wasm_import_delete(int32(group), uintptr(utf8), uint32(len(key)))
 }
 
-//go:wasmimport kelson:scheduler/state@0.1.1 bytes-left
+//go:wasmimport kelson:scheduler/state@0.1.2 bytes-left
 func wasm_import_bytes_left() int64
 
 func BytesLeft() uint64 {
@@ -65,7 +65,7 @@ func BytesLeft() uint64 {
 	return uint64(result)
 }
 
-//go:wasmimport kelson:scheduler/state@0.1.1 list
+//go:wasmimport kelson:scheduler/state@0.1.2 list
 func wasm_import_list(arg0 uintptr, arg1 uint32, arg2 uintptr, arg3 uint32, arg4 uintptr)
 
 func List(prefix string, after string) []string {

@@ -68,6 +68,14 @@ func SuitableAgents(workload uint64, generation uint64, template uint32, after u
 	return wit.Call[SuitableColumns]("tables.suitable-agents", workload, generation, template, after)
 }
 
+func SlotPlan(workload uint64, count uint32, options uint32, maxUnavailable uint32, maxSurge uint32, minHealthy uint64, backoffInitial uint64, backoffFactor uint32, backoffMax uint64) SlotPlanColumns {
+	return wit.Call[SlotPlanColumns]("tables.slot-plan", workload, count, options, maxUnavailable, maxSurge, minHealthy, backoffInitial, backoffFactor, backoffMax)
+}
+
+func SlotStatus(workload uint64, waiting uint32, shape string) SlotStatusColumns {
+	return wit.Call[SlotStatusColumns]("tables.slot-status", workload, waiting, shape)
+}
+
 func Offers(page uint32) OfferColumns {
 	return wit.Call[OfferColumns]("tables.offers", page)
 }

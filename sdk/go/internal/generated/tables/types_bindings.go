@@ -257,3 +257,40 @@ type MessageColumns struct {
 	// JSON, at most 4,096 bytes.
 	Body []string
 }
+
+// The next steps for a workload's slots. Unlike in other records, its columns form three
+// tables: `task` and `action`, `slot` and `agent`, and `wake-at`.
+type SlotPlanColumns struct {
+	// The tasks to stop or forget, in order.
+	Task []uint64
+
+	// 0 to 3: stop the task, with this `reason` of `outcome.kill`. 4: forget it.
+	Action []uint32
+
+	// The slots that need a task now, in order.
+	Slot []uint32
+
+	// The only eligible agent of each of these slots. Empty unless the slots are per agent.
+	Agent []uint32
+
+	// The cluster time in ms at which to plan again. Empty if only a changed row requires it.
+	WakeAt []uint64
+}
+
+// The status of a workload's slots, in one row. Its first four columns are arguments of
+// `outcome.set-status`.
+type SlotStatusColumns struct {
+	Health []uint32
+
+	Rollout []uint32
+
+	Reason []string
+
+	Message []string
+
+	// The number of slots whose task is up to date and available.
+	Healthy []uint32
+
+	// The number of slots whose task must be replaced.
+	Stale []uint32
+}

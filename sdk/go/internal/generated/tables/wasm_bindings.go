@@ -9,7 +9,7 @@ import (
 	"unsafe"
 )
 
-//go:wasmimport kelson:scheduler/tables@0.1.1 workloads
+//go:wasmimport kelson:scheduler/tables@0.1.2 workloads
 func wasm_import_workloads(arg0 int32, arg1 uintptr)
 
 func Workloads(page uint32) WorkloadColumns {
@@ -30,7 +30,7 @@ func Workloads(page uint32) WorkloadColumns {
 	return result
 }
 
-//go:wasmimport kelson:scheduler/tables@0.1.1 workload-spec
+//go:wasmimport kelson:scheduler/tables@0.1.2 workload-spec
 func wasm_import_workload_spec(arg0 int64, arg1 int64, arg2 uintptr)
 
 func WorkloadSpec(workload uint64, generation uint64) wit.Option[string] {
@@ -52,7 +52,7 @@ func WorkloadSpec(workload uint64, generation uint64) wit.Option[string] {
 	return result
 }
 
-//go:wasmimport kelson:scheduler/tables@0.1.1 workload-name
+//go:wasmimport kelson:scheduler/tables@0.1.2 workload-name
 func wasm_import_workload_name(arg0 int64, arg1 uintptr)
 
 func WorkloadName(workload uint64) wit.Option[string] {
@@ -74,7 +74,7 @@ func WorkloadName(workload uint64) wit.Option[string] {
 	return result
 }
 
-//go:wasmimport kelson:scheduler/tables@0.1.1 tasks
+//go:wasmimport kelson:scheduler/tables@0.1.2 tasks
 func wasm_import_tasks(arg0 int32, arg1 uintptr)
 
 func Tasks(page uint32) TaskColumns {
@@ -100,7 +100,7 @@ func Tasks(page uint32) TaskColumns {
 	return result
 }
 
-//go:wasmimport kelson:scheduler/tables@0.1.1 task-deadlines
+//go:wasmimport kelson:scheduler/tables@0.1.2 task-deadlines
 func wasm_import_task_deadlines(arg0 int32, arg1 uintptr)
 
 func TaskDeadlines(page uint32) []uint64 {
@@ -113,7 +113,7 @@ func TaskDeadlines(page uint32) []uint64 {
 	return result
 }
 
-//go:wasmimport kelson:scheduler/tables@0.1.1 task-end
+//go:wasmimport kelson:scheduler/tables@0.1.2 task-end
 func wasm_import_task_end(arg0 int64, arg1 uintptr)
 
 func TaskEnd(task uint64) wit.Option[string] {
@@ -135,7 +135,7 @@ func TaskEnd(task uint64) wit.Option[string] {
 	return result
 }
 
-//go:wasmimport kelson:scheduler/tables@0.1.1 task-endpoints
+//go:wasmimport kelson:scheduler/tables@0.1.2 task-endpoints
 func wasm_import_task_endpoints(arg0 uintptr, arg1 uint32, arg2 uintptr)
 
 func TaskEndpoints(task []uint64) EndpointColumns {
@@ -163,7 +163,7 @@ func TaskEndpoints(task []uint64) EndpointColumns {
 	return result4
 }
 
-//go:wasmimport kelson:scheduler/tables@0.1.1 agents
+//go:wasmimport kelson:scheduler/tables@0.1.2 agents
 func wasm_import_agents(arg0 int32, arg1 uintptr)
 
 func Agents(page uint32) AgentColumns {
@@ -182,7 +182,7 @@ func Agents(page uint32) AgentColumns {
 	return result
 }
 
-//go:wasmimport kelson:scheduler/tables@0.1.1 agent-attributes
+//go:wasmimport kelson:scheduler/tables@0.1.2 agent-attributes
 func wasm_import_agent_attributes(arg0 int32, arg1 uintptr)
 
 func AgentAttributes(agent uint32) wit.Option[[]wit.Tuple2[string, string]] {
@@ -210,7 +210,7 @@ func AgentAttributes(agent uint32) wit.Option[[]wit.Tuple2[string, string]] {
 	return result1
 }
 
-//go:wasmimport kelson:scheduler/tables@0.1.1 resource-names
+//go:wasmimport kelson:scheduler/tables@0.1.2 resource-names
 func wasm_import_resource_names(arg0 uintptr)
 
 func ResourceNames() []string {
@@ -228,7 +228,7 @@ func ResourceNames() []string {
 	return result0
 }
 
-//go:wasmimport kelson:scheduler/tables@0.1.1 agent-resource
+//go:wasmimport kelson:scheduler/tables@0.1.2 agent-resource
 func wasm_import_agent_resource(arg0 int32, arg1 int32, arg2 uintptr)
 
 func AgentResource(page uint32, place uint32) ResourceColumns {
@@ -242,7 +242,7 @@ func AgentResource(page uint32, place uint32) ResourceColumns {
 	return result
 }
 
-//go:wasmimport kelson:scheduler/tables@0.1.1 agent-devices
+//go:wasmimport kelson:scheduler/tables@0.1.2 agent-devices
 func wasm_import_agent_devices(arg0 uintptr, arg1 uint32, arg2 uintptr, arg3 uint32, arg4 uintptr)
 
 func AgentDevices(agent []uint32, name string) DeviceColumns {
@@ -260,7 +260,7 @@ func AgentDevices(agent []uint32, name string) DeviceColumns {
 	return result
 }
 
-//go:wasmimport kelson:scheduler/tables@0.1.1 agent-device-ids
+//go:wasmimport kelson:scheduler/tables@0.1.2 agent-device-ids
 func wasm_import_agent_device_ids(arg0 uintptr, arg1 uint32, arg2 uintptr, arg3 uint32, arg4 uintptr)
 
 func AgentDeviceIds(agent []uint32, name string) []string {
@@ -282,7 +282,7 @@ func AgentDeviceIds(agent []uint32, name string) []string {
 	return result0
 }
 
-//go:wasmimport kelson:scheduler/tables@0.1.1 volumes
+//go:wasmimport kelson:scheduler/tables@0.1.2 volumes
 func wasm_import_volumes(arg0 int64, arg1 int64, arg2 int32, arg3 int32, arg4 uintptr)
 
 func Volumes(workload uint64, generation uint64, template uint32, page uint32) VolumeColumns {
@@ -296,7 +296,7 @@ func Volumes(workload uint64, generation uint64, template uint32, page uint32) V
 	return result
 }
 
-//go:wasmimport kelson:scheduler/tables@0.1.1 suitable-agents
+//go:wasmimport kelson:scheduler/tables@0.1.2 suitable-agents
 func wasm_import_suitable_agents(arg0 int64, arg1 int64, arg2 int32, arg3 int32, arg4 uintptr)
 
 func SuitableAgents(workload uint64, generation uint64, template uint32, after uint32) SuitableColumns {
@@ -310,7 +310,54 @@ func SuitableAgents(workload uint64, generation uint64, template uint32, after u
 	return result
 }
 
-//go:wasmimport kelson:scheduler/tables@0.1.1 offers
+//go:wasmimport kelson:scheduler/tables@0.1.2 slot-plan
+func wasm_import_slot_plan(arg0 int64, arg1 int32, arg2 int32, arg3 int32, arg4 int32, arg5 int64, arg6 int64, arg7 int32, arg8 int64, arg9 uintptr)
+
+func SlotPlan(workload uint64, count uint32, options uint32, maxUnavailable uint32, maxSurge uint32, minHealthy uint64, backoffInitial uint64, backoffFactor uint32, backoffMax uint64) SlotPlanColumns {
+	pinner := &wit.Pinner{}
+	defer pinner.Unpin()
+	returnArea := uintptr(wit.Allocate(pinner, 40, 4))
+	wasm_import_slot_plan(int64(workload), int32(count), int32(options), int32(maxUnavailable), int32(maxSurge), int64(minHealthy), int64(backoffInitial), int32(backoffFactor), int64(backoffMax), returnArea)
+	value := unsafe.Slice((*uint64)(unsafe.Pointer(uintptr(*(*uint32)(unsafe.Add(unsafe.Pointer(returnArea), 0))))), *(*uint32)(unsafe.Add(unsafe.Pointer(returnArea), 4)))
+	value0 := unsafe.Slice((*uint32)(unsafe.Pointer(uintptr(*(*uint32)(unsafe.Add(unsafe.Pointer(returnArea), 8))))), *(*uint32)(unsafe.Add(unsafe.Pointer(returnArea), 12)))
+	value1 := unsafe.Slice((*uint32)(unsafe.Pointer(uintptr(*(*uint32)(unsafe.Add(unsafe.Pointer(returnArea), 16))))), *(*uint32)(unsafe.Add(unsafe.Pointer(returnArea), 20)))
+	value2 := unsafe.Slice((*uint32)(unsafe.Pointer(uintptr(*(*uint32)(unsafe.Add(unsafe.Pointer(returnArea), 24))))), *(*uint32)(unsafe.Add(unsafe.Pointer(returnArea), 28)))
+	value3 := unsafe.Slice((*uint64)(unsafe.Pointer(uintptr(*(*uint32)(unsafe.Add(unsafe.Pointer(returnArea), 32))))), *(*uint32)(unsafe.Add(unsafe.Pointer(returnArea), 36)))
+	result := SlotPlanColumns{Task: value, Action: value0, Slot: value1, Agent: value2, WakeAt: value3}
+	return result
+}
+
+//go:wasmimport kelson:scheduler/tables@0.1.2 slot-status
+func wasm_import_slot_status(arg0 int64, arg1 int32, arg2 uintptr, arg3 uint32, arg4 uintptr)
+
+func SlotStatus(workload uint64, waiting uint32, shape string) SlotStatusColumns {
+	pinner := &wit.Pinner{}
+	defer pinner.Unpin()
+	returnArea := uintptr(wit.Allocate(pinner, 48, 4))
+	utf8 := unsafe.Pointer(unsafe.StringData(shape))
+	pinner.Pin(utf8)
+	wasm_import_slot_status(int64(workload), int32(waiting), uintptr(utf8), uint32(len(shape)), returnArea)
+	value := unsafe.Slice((*uint32)(unsafe.Pointer(uintptr(*(*uint32)(unsafe.Add(unsafe.Pointer(returnArea), 0))))), *(*uint32)(unsafe.Add(unsafe.Pointer(returnArea), 4)))
+	value0 := unsafe.Slice((*uint32)(unsafe.Pointer(uintptr(*(*uint32)(unsafe.Add(unsafe.Pointer(returnArea), 8))))), *(*uint32)(unsafe.Add(unsafe.Pointer(returnArea), 12)))
+	result := make([]string, 0, *(*uint32)(unsafe.Add(unsafe.Pointer(returnArea), 20)))
+	for index := 0; index < int(*(*uint32)(unsafe.Add(unsafe.Pointer(returnArea), 20))); index++ {
+		base := unsafe.Add(unsafe.Pointer(uintptr(*(*uint32)(unsafe.Add(unsafe.Pointer(returnArea), 16)))), index*8)
+		value1 := unsafe.String((*uint8)(unsafe.Pointer(uintptr(*(*uint32)(unsafe.Add(unsafe.Pointer(base), 0))))), *(*uint32)(unsafe.Add(unsafe.Pointer(base), 4)))
+		result = append(result, value1)
+	}
+	result3 := make([]string, 0, *(*uint32)(unsafe.Add(unsafe.Pointer(returnArea), 28)))
+	for index := 0; index < int(*(*uint32)(unsafe.Add(unsafe.Pointer(returnArea), 28))); index++ {
+		base := unsafe.Add(unsafe.Pointer(uintptr(*(*uint32)(unsafe.Add(unsafe.Pointer(returnArea), 24)))), index*8)
+		value2 := unsafe.String((*uint8)(unsafe.Pointer(uintptr(*(*uint32)(unsafe.Add(unsafe.Pointer(base), 0))))), *(*uint32)(unsafe.Add(unsafe.Pointer(base), 4)))
+		result3 = append(result3, value2)
+	}
+	value4 := unsafe.Slice((*uint32)(unsafe.Pointer(uintptr(*(*uint32)(unsafe.Add(unsafe.Pointer(returnArea), 32))))), *(*uint32)(unsafe.Add(unsafe.Pointer(returnArea), 36)))
+	value5 := unsafe.Slice((*uint32)(unsafe.Pointer(uintptr(*(*uint32)(unsafe.Add(unsafe.Pointer(returnArea), 40))))), *(*uint32)(unsafe.Add(unsafe.Pointer(returnArea), 44)))
+	result6 := SlotStatusColumns{Health: value, Rollout: value0, Reason: result, Message: result3, Healthy: value4, Stale: value5}
+	return result6
+}
+
+//go:wasmimport kelson:scheduler/tables@0.1.2 offers
 func wasm_import_offers(arg0 int32, arg1 uintptr)
 
 func Offers(page uint32) OfferColumns {
@@ -326,7 +373,7 @@ func Offers(page uint32) OfferColumns {
 	return result
 }
 
-//go:wasmimport kelson:scheduler/tables@0.1.1 offer-demands
+//go:wasmimport kelson:scheduler/tables@0.1.2 offer-demands
 func wasm_import_offer_demands(arg0 int32, arg1 uintptr)
 
 func OfferDemands(page uint32) OfferDemandColumns {
@@ -341,7 +388,7 @@ func OfferDemands(page uint32) OfferDemandColumns {
 	return result
 }
 
-//go:wasmimport kelson:scheduler/tables@0.1.1 refusals
+//go:wasmimport kelson:scheduler/tables@0.1.2 refusals
 func wasm_import_refusals(arg0 int32, arg1 uintptr)
 
 func Refusals(page uint32) RefusalColumns {
@@ -361,7 +408,7 @@ func Refusals(page uint32) RefusalColumns {
 	return result2
 }
 
-//go:wasmimport kelson:scheduler/tables@0.1.1 refusal-details
+//go:wasmimport kelson:scheduler/tables@0.1.2 refusal-details
 func wasm_import_refusal_details(arg0 int32, arg1 uintptr)
 
 func RefusalDetails(page uint32) RefusalDetailColumns {
@@ -376,7 +423,7 @@ func RefusalDetails(page uint32) RefusalDetailColumns {
 	return result
 }
 
-//go:wasmimport kelson:scheduler/tables@0.1.1 calls
+//go:wasmimport kelson:scheduler/tables@0.1.2 calls
 func wasm_import_calls(arg0 int32, arg1 uintptr)
 
 func Calls(page uint32) CallColumns {
@@ -402,7 +449,7 @@ func Calls(page uint32) CallColumns {
 	return result4
 }
 
-//go:wasmimport kelson:scheduler/tables@0.1.1 call-arguments
+//go:wasmimport kelson:scheduler/tables@0.1.2 call-arguments
 func wasm_import_call_arguments(arg0 int64, arg1 uintptr)
 
 func CallArguments(call uint64) wit.Option[string] {
@@ -424,7 +471,7 @@ func CallArguments(call uint64) wit.Option[string] {
 	return result
 }
 
-//go:wasmimport kelson:scheduler/tables@0.1.1 messages
+//go:wasmimport kelson:scheduler/tables@0.1.2 messages
 func wasm_import_messages(arg0 int32, arg1 uintptr)
 
 func Messages(page uint32) MessageColumns {
@@ -444,7 +491,7 @@ func Messages(page uint32) MessageColumns {
 	return result2
 }
 
-//go:wasmimport kelson:scheduler/tables@0.1.1 config
+//go:wasmimport kelson:scheduler/tables@0.1.2 config
 func wasm_import_config(arg0 uintptr)
 
 func Config() string {

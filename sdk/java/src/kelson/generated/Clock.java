@@ -4,7 +4,7 @@ package kelson.generated;
 import kelson.Wire;
 import org.teavm.interop.Import;
 
-/** {@code kelson:scheduler/clock@0.1.1}, documented in {@code .kelson/wit/clock.wit}. */
+/** {@code kelson:scheduler/clock@0.1.2}, documented in {@code .kelson/wit/clock.wit}. */
 public final class Clock {
     private Clock() {}
 
@@ -14,7 +14,7 @@ public final class Clock {
         return w.int64();
     }
 
-    @Import(module = "kelson:scheduler/clock@0.1.1", name = "now")
+    @Import(module = "kelson:scheduler/clock@0.1.2", name = "now")
     private static native long nowImport();
 
     public static long wall() {
@@ -23,7 +23,7 @@ public final class Clock {
         return w.int64();
     }
 
-    @Import(module = "kelson:scheduler/clock@0.1.1", name = "wall")
+    @Import(module = "kelson:scheduler/clock@0.1.2", name = "wall")
     private static native long wallImport();
 
     public static long seed() {
@@ -32,7 +32,7 @@ public final class Clock {
         return w.int64();
     }
 
-    @Import(module = "kelson:scheduler/clock@0.1.1", name = "seed")
+    @Import(module = "kelson:scheduler/clock@0.1.2", name = "seed")
     private static native long seedImport();
 
     public static long turnNo() {
@@ -41,6 +41,6 @@ public final class Clock {
         return w.int64();
     }
 
-    @Import(module = "kelson:scheduler/clock@0.1.1", name = "turn-no")
+    @Import(module = "kelson:scheduler/clock@0.1.2", name = "turn-no")
     private static native long turnNoImport();
 }

@@ -4,7 +4,7 @@ package kelson.generated;
 import kelson.Wire;
 import org.teavm.interop.Import;
 
-/** {@code kelson:scheduler/limits@0.1.1}, documented in {@code .kelson/wit/limits.wit}. */
+/** {@code kelson:scheduler/limits@0.1.2}, documented in {@code .kelson/wit/limits.wit}. */
 public final class Limits {
     private Limits() {}
 
@@ -14,6 +14,6 @@ public final class Limits {
         return w.longPairs();
     }
 
-    @Import(module = "kelson:scheduler/limits@0.1.1", name = "all")
+    @Import(module = "kelson:scheduler/limits@0.1.2", name = "all")
     private static native void allImport(int result);
 }

@@ -4,7 +4,7 @@ package kelson.generated;
 import kelson.Wire;
 import org.teavm.interop.Import;
 
-/** {@code kelson:scheduler/log@0.1.1}, documented in {@code .kelson/wit/log.wit}. */
+/** {@code kelson:scheduler/log@0.1.2}, documented in {@code .kelson/wit/log.wit}. */
 public final class Log {
     private Log() {}
 
@@ -13,6 +13,6 @@ public final class Log {
         if (!w.send("log.write")) writeImport(w.intAt(0), w.intAt(1), w.intAt(2));
     }
 
-    @Import(module = "kelson:scheduler/log@0.1.1", name = "write")
+    @Import(module = "kelson:scheduler/log@0.1.2", name = "write")
     private static native void writeImport(int p0, int p1, int p2);
 }

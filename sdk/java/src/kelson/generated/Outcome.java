@@ -4,7 +4,7 @@ package kelson.generated;
 import kelson.Wire;
 import org.teavm.interop.Import;
 
-/** {@code kelson:scheduler/outcome@0.1.1}, documented in {@code .kelson/wit/outcome.wit}. */
+/** {@code kelson:scheduler/outcome@0.1.2}, documented in {@code .kelson/wit/outcome.wit}. */
 public final class Outcome {
     private Outcome() {}
 
@@ -13,7 +13,7 @@ public final class Outcome {
         if (!w.send("outcome.launch")) launchImport(w.intAt(0), w.intAt(1), w.intAt(2), w.intAt(3), w.intAt(4), w.intAt(5), w.intAt(6), w.intAt(7), w.intAt(8), w.intAt(9), w.intAt(10), w.intAt(11));
     }
 
-    @Import(module = "kelson:scheduler/outcome@0.1.1", name = "launch")
+    @Import(module = "kelson:scheduler/outcome@0.1.2", name = "launch")
     private static native void launchImport(int p0, int p1, int p2, int p3, int p4, int p5, int p6, int p7, int p8, int p9, int p10, int p11);
 
     public static void launchEnvironment(int[] row, String[] name, String[] value) {
@@ -21,7 +21,7 @@ public final class Outcome {
         if (!w.send("outcome.launch-environment")) launchEnvironmentImport(w.intAt(0), w.intAt(1), w.intAt(2), w.intAt(3), w.intAt(4), w.intAt(5));
     }
 
-    @Import(module = "kelson:scheduler/outcome@0.1.1", name = "launch-environment")
+    @Import(module = "kelson:scheduler/outcome@0.1.2", name = "launch-environment")
     private static native void launchEnvironmentImport(int p0, int p1, int p2, int p3, int p4, int p5);
 
     public static void launchResources(int[] row, String[] name, long[] amount) {
@@ -29,7 +29,7 @@ public final class Outcome {
         if (!w.send("outcome.launch-resources")) launchResourcesImport(w.intAt(0), w.intAt(1), w.intAt(2), w.intAt(3), w.intAt(4), w.intAt(5));
     }
 
-    @Import(module = "kelson:scheduler/outcome@0.1.1", name = "launch-resources")
+    @Import(module = "kelson:scheduler/outcome@0.1.2", name = "launch-resources")
     private static native void launchResourcesImport(int p0, int p1, int p2, int p3, int p4, int p5);
 
     public static void kill(int[] group, long[] task, int[] reason) {
@@ -37,7 +37,7 @@ public final class Outcome {
         if (!w.send("outcome.kill")) killImport(w.intAt(0), w.intAt(1), w.intAt(2), w.intAt(3), w.intAt(4), w.intAt(5));
     }
 
-    @Import(module = "kelson:scheduler/outcome@0.1.1", name = "kill")
+    @Import(module = "kelson:scheduler/outcome@0.1.2", name = "kill")
     private static native void killImport(int p0, int p1, int p2, int p3, int p4, int p5);
 
     public static void forget(int[] group, long[] task) {
@@ -45,7 +45,7 @@ public final class Outcome {
         if (!w.send("outcome.forget")) forgetImport(w.intAt(0), w.intAt(1), w.intAt(2), w.intAt(3));
     }
 
-    @Import(module = "kelson:scheduler/outcome@0.1.1", name = "forget")
+    @Import(module = "kelson:scheduler/outcome@0.1.2", name = "forget")
     private static native void forgetImport(int p0, int p1, int p2, int p3);
 
     public static void setStatus(int group, long workload, long generation, int health, int rollout, String reason, String message) {
@@ -53,7 +53,7 @@ public final class Outcome {
         if (!w.send("outcome.set-status")) setStatusImport(w.intAt(0), w.longAt(1), w.longAt(2), w.intAt(3), w.intAt(4), w.intAt(5), w.intAt(6), w.intAt(7), w.intAt(8));
     }
 
-    @Import(module = "kelson:scheduler/outcome@0.1.1", name = "set-status")
+    @Import(module = "kelson:scheduler/outcome@0.1.2", name = "set-status")
     private static native void setStatusImport(int p0, long p1, long p2, int p3, int p4, int p5, int p6, int p7, int p8);
 
     public static void setGoodGeneration(int group, long workload, long generation) {
@@ -61,7 +61,7 @@ public final class Outcome {
         if (!w.send("outcome.set-good-generation")) setGoodGenerationImport(w.intAt(0), w.longAt(1), w.longAt(2));
     }
 
-    @Import(module = "kelson:scheduler/outcome@0.1.1", name = "set-good-generation")
+    @Import(module = "kelson:scheduler/outcome@0.1.2", name = "set-good-generation")
     private static native void setGoodGenerationImport(int p0, long p1, long p2);
 
     public static void quarantine(int group, long workload, long generation, String reason) {
@@ -69,7 +69,7 @@ public final class Outcome {
         if (!w.send("outcome.quarantine")) quarantineImport(w.intAt(0), w.longAt(1), w.longAt(2), w.intAt(3), w.intAt(4));
     }
 
-    @Import(module = "kelson:scheduler/outcome@0.1.1", name = "quarantine")
+    @Import(module = "kelson:scheduler/outcome@0.1.2", name = "quarantine")
     private static native void quarantineImport(int p0, long p1, long p2, int p3, int p4);
 
     public static void reply(int group, long call, Wire.Result answer) {
@@ -77,7 +77,7 @@ public final class Outcome {
         if (!w.send("outcome.reply")) replyImport(w.intAt(0), w.longAt(1), w.intAt(2), w.intAt(3), w.intAt(4));
     }
 
-    @Import(module = "kelson:scheduler/outcome@0.1.1", name = "reply")
+    @Import(module = "kelson:scheduler/outcome@0.1.2", name = "reply")
     private static native void replyImport(int p0, long p1, int p2, int p3, int p4);
 
     public static void send(int group, long task, String body) {
@@ -85,7 +85,7 @@ public final class Outcome {
         if (!w.send("outcome.send")) sendImport(w.intAt(0), w.longAt(1), w.intAt(2), w.intAt(3));
     }
 
-    @Import(module = "kelson:scheduler/outcome@0.1.1", name = "send")
+    @Import(module = "kelson:scheduler/outcome@0.1.2", name = "send")
     private static native void sendImport(int p0, long p1, int p2, int p3);
 
     public static void demand(long[] key, long[] workload, long[] generation, int[] template, int[] count, int[] placement, int[] priority) {
@@ -93,7 +93,7 @@ public final class Outcome {
         if (!w.send("outcome.demand")) demandImport(w.intAt(0), w.intAt(1), w.intAt(2), w.intAt(3), w.intAt(4), w.intAt(5), w.intAt(6), w.intAt(7), w.intAt(8), w.intAt(9), w.intAt(10), w.intAt(11), w.intAt(12), w.intAt(13));
     }
 
-    @Import(module = "kelson:scheduler/outcome@0.1.1", name = "demand")
+    @Import(module = "kelson:scheduler/outcome@0.1.2", name = "demand")
     private static native void demandImport(int p0, int p1, int p2, int p3, int p4, int p5, int p6, int p7, int p8, int p9, int p10, int p11, int p12, int p13);
 
     public static void changeDemand(long[] key, long[] workload, long[] generation, int[] template, int[] count, int[] placement, int[] priority) {
@@ -101,7 +101,7 @@ public final class Outcome {
         if (!w.send("outcome.change-demand")) changeDemandImport(w.intAt(0), w.intAt(1), w.intAt(2), w.intAt(3), w.intAt(4), w.intAt(5), w.intAt(6), w.intAt(7), w.intAt(8), w.intAt(9), w.intAt(10), w.intAt(11), w.intAt(12), w.intAt(13));
     }
 
-    @Import(module = "kelson:scheduler/outcome@0.1.1", name = "change-demand")
+    @Import(module = "kelson:scheduler/outcome@0.1.2", name = "change-demand")
     private static native void changeDemandImport(int p0, int p1, int p2, int p3, int p4, int p5, int p6, int p7, int p8, int p9, int p10, int p11, int p12, int p13);
 
     public static void demandAgent(long[] key, int[] agent) {
@@ -109,7 +109,7 @@ public final class Outcome {
         if (!w.send("outcome.demand-agent")) demandAgentImport(w.intAt(0), w.intAt(1), w.intAt(2), w.intAt(3));
     }
 
-    @Import(module = "kelson:scheduler/outcome@0.1.1", name = "demand-agent")
+    @Import(module = "kelson:scheduler/outcome@0.1.2", name = "demand-agent")
     private static native void demandAgentImport(int p0, int p1, int p2, int p3);
 
     public static void demandChoices(long[] key, int[] most) {
@@ -117,7 +117,7 @@ public final class Outcome {
         if (!w.send("outcome.demand-choices")) demandChoicesImport(w.intAt(0), w.intAt(1), w.intAt(2), w.intAt(3));
     }
 
-    @Import(module = "kelson:scheduler/outcome@0.1.1", name = "demand-choices")
+    @Import(module = "kelson:scheduler/outcome@0.1.2", name = "demand-choices")
     private static native void demandChoicesImport(int p0, int p1, int p2, int p3);
 
     public static void demandTogether(long[] key, int[] min, long[] until) {
@@ -125,7 +125,7 @@ public final class Outcome {
         if (!w.send("outcome.demand-together")) demandTogetherImport(w.intAt(0), w.intAt(1), w.intAt(2), w.intAt(3), w.intAt(4), w.intAt(5));
     }
 
-    @Import(module = "kelson:scheduler/outcome@0.1.1", name = "demand-together")
+    @Import(module = "kelson:scheduler/outcome@0.1.2", name = "demand-together")
     private static native void demandTogetherImport(int p0, int p1, int p2, int p3, int p4, int p5);
 
     public static void demandSparing(long[] key) {
@@ -133,7 +133,7 @@ public final class Outcome {
         if (!w.send("outcome.demand-sparing")) demandSparingImport(w.intAt(0), w.intAt(1));
     }
 
-    @Import(module = "kelson:scheduler/outcome@0.1.1", name = "demand-sparing")
+    @Import(module = "kelson:scheduler/outcome@0.1.2", name = "demand-sparing")
     private static native void demandSparingImport(int p0, int p1);
 
     public static long bytesLeft() {
@@ -142,7 +142,7 @@ public final class Outcome {
         return w.int64();
     }
 
-    @Import(module = "kelson:scheduler/outcome@0.1.1", name = "bytes-left")
+    @Import(module = "kelson:scheduler/outcome@0.1.2", name = "bytes-left")
     private static native long bytesLeftImport();
 
     public static int operationsLeft() {
@@ -151,7 +151,7 @@ public final class Outcome {
         return w.int32();
     }
 
-    @Import(module = "kelson:scheduler/outcome@0.1.1", name = "operations-left")
+    @Import(module = "kelson:scheduler/outcome@0.1.2", name = "operations-left")
     private static native int operationsLeftImport();
 
     public static int[] prices() {
@@ -160,7 +160,7 @@ public final class Outcome {
         return w.ints();
     }
 
-    @Import(module = "kelson:scheduler/outcome@0.1.1", name = "prices")
+    @Import(module = "kelson:scheduler/outcome@0.1.2", name = "prices")
     private static native void pricesImport(int result);
 
     public static void wakeAt(long at) {
@@ -168,7 +168,7 @@ public final class Outcome {
         if (!w.send("outcome.wake-at")) wakeAtImport(w.longAt(0));
     }
 
-    @Import(module = "kelson:scheduler/outcome@0.1.1", name = "wake-at")
+    @Import(module = "kelson:scheduler/outcome@0.1.2", name = "wake-at")
     private static native void wakeAtImport(long p0);
 
     public static void wakeAtWall(long at) {
@@ -176,7 +176,7 @@ public final class Outcome {
         if (!w.send("outcome.wake-at-wall")) wakeAtWallImport(w.longAt(0));
     }
 
-    @Import(module = "kelson:scheduler/outcome@0.1.1", name = "wake-at-wall")
+    @Import(module = "kelson:scheduler/outcome@0.1.2", name = "wake-at-wall")
     private static native void wakeAtWallImport(long p0);
 
     public static void note(long workload, String text) {
@@ -184,6 +184,6 @@ public final class Outcome {
         if (!w.send("outcome.note")) noteImport(w.longAt(0), w.intAt(1), w.intAt(2));
     }
 
-    @Import(module = "kelson:scheduler/outcome@0.1.1", name = "note")
+    @Import(module = "kelson:scheduler/outcome@0.1.2", name = "note")
     private static native void noteImport(long p0, int p1, int p2);
 }

@@ -4,7 +4,7 @@ package kelson.generated;
 import kelson.Wire;
 import org.teavm.interop.Import;
 
-/** {@code kelson:scheduler/state@0.1.1}, documented in {@code .kelson/wit/state.wit}. */
+/** {@code kelson:scheduler/state@0.1.2}, documented in {@code .kelson/wit/state.wit}. */
 public final class State {
     private State() {}
 
@@ -14,7 +14,7 @@ public final class State {
         return w.isSome() ? w.bytes() : null;
     }
 
-    @Import(module = "kelson:scheduler/state@0.1.1", name = "get")
+    @Import(module = "kelson:scheduler/state@0.1.2", name = "get")
     private static native void getImport(int p0, int p1, int result);
 
     public static void set(int group, String key, byte[] value) {
@@ -22,7 +22,7 @@ public final class State {
         if (!w.send("state.set")) setImport(w.intAt(0), w.intAt(1), w.intAt(2), w.intAt(3), w.intAt(4));
     }
 
-    @Import(module = "kelson:scheduler/state@0.1.1", name = "set")
+    @Import(module = "kelson:scheduler/state@0.1.2", name = "set")
     private static native void setImport(int p0, int p1, int p2, int p3, int p4);
 
     public static void delete(int group, String key) {
@@ -30,7 +30,7 @@ public final class State {
         if (!w.send("state.delete")) deleteImport(w.intAt(0), w.intAt(1), w.intAt(2));
     }
 
-    @Import(module = "kelson:scheduler/state@0.1.1", name = "delete")
+    @Import(module = "kelson:scheduler/state@0.1.2", name = "delete")
     private static native void deleteImport(int p0, int p1, int p2);
 
     public static long bytesLeft() {
@@ -39,7 +39,7 @@ public final class State {
         return w.int64();
     }
 
-    @Import(module = "kelson:scheduler/state@0.1.1", name = "bytes-left")
+    @Import(module = "kelson:scheduler/state@0.1.2", name = "bytes-left")
     private static native long bytesLeftImport();
 
     public static String[] list(String prefix, String after) {
@@ -48,6 +48,6 @@ public final class State {
         return w.strings();
     }
 
-    @Import(module = "kelson:scheduler/state@0.1.1", name = "list")
+    @Import(module = "kelson:scheduler/state@0.1.2", name = "list")
     private static native void listImport(int p0, int p1, int p2, int p3, int result);
 }

@@ -4,7 +4,7 @@ package kelson.generated;
 import kelson.Wire;
 import org.teavm.interop.Import;
 
-/** {@code kelson:scheduler/tables@0.1.1}, documented in {@code .kelson/wit/tables.wit}. */
+/** {@code kelson:scheduler/tables@0.1.2}, documented in {@code .kelson/wit/tables.wit}. */
 public final class Tables {
     private Tables() {}
 
@@ -36,6 +36,10 @@ public final class Tables {
 
     public record MessageColumns(long[] task, long[] message, String[] body) {}
 
+    public record SlotPlanColumns(long[] task, int[] action, int[] slot, int[] agent, long[] wakeAt) {}
+
+    public record SlotStatusColumns(int[] health, int[] rollout, String[] reason, String[] message, int[] healthy, int[] stale) {}
+
     public static WorkloadColumns workloads(int page) {
         Wire w = Wire.begin().put(page);
         if (!w.send("tables.workloads")) workloadsImport(w.intAt(0), w.resultArea());
@@ -51,7 +55,7 @@ public final class Tables {
             w.field("workload-flags").ints());
     }
 
-    @Import(module = "kelson:scheduler/tables@0.1.1", name = "workloads")
+    @Import(module = "kelson:scheduler/tables@0.1.2", name = "workloads")
     private static native void workloadsImport(int p0, int result);
 
     public static String workloadSpec(long workload, long generation) {
@@ -60,7 +64,7 @@ public final class Tables {
         return w.isSome() ? w.string() : null;
     }
 
-    @Import(module = "kelson:scheduler/tables@0.1.1", name = "workload-spec")
+    @Import(module = "kelson:scheduler/tables@0.1.2", name = "workload-spec")
     private static native void workloadSpecImport(long p0, long p1, int result);
 
     public static String workloadName(long workload) {
@@ -69,7 +73,7 @@ public final class Tables {
         return w.isSome() ? w.string() : null;
     }
 
-    @Import(module = "kelson:scheduler/tables@0.1.1", name = "workload-name")
+    @Import(module = "kelson:scheduler/tables@0.1.2", name = "workload-name")
     private static native void workloadNameImport(long p0, int result);
 
     public static TaskColumns tasks(int page) {
@@ -92,7 +96,7 @@ public final class Tables {
             w.field("attempts").ints());
     }
 
-    @Import(module = "kelson:scheduler/tables@0.1.1", name = "tasks")
+    @Import(module = "kelson:scheduler/tables@0.1.2", name = "tasks")
     private static native void tasksImport(int p0, int result);
 
     public static long[] taskDeadlines(int page) {
@@ -101,7 +105,7 @@ public final class Tables {
         return w.longs();
     }
 
-    @Import(module = "kelson:scheduler/tables@0.1.1", name = "task-deadlines")
+    @Import(module = "kelson:scheduler/tables@0.1.2", name = "task-deadlines")
     private static native void taskDeadlinesImport(int p0, int result);
 
     public static String taskEnd(long task) {
@@ -110,7 +114,7 @@ public final class Tables {
         return w.isSome() ? w.string() : null;
     }
 
-    @Import(module = "kelson:scheduler/tables@0.1.1", name = "task-end")
+    @Import(module = "kelson:scheduler/tables@0.1.2", name = "task-end")
     private static native void taskEndImport(long p0, int result);
 
     public static EndpointColumns taskEndpoints(long[] task) {
@@ -123,7 +127,7 @@ public final class Tables {
             w.field("port").ints());
     }
 
-    @Import(module = "kelson:scheduler/tables@0.1.1", name = "task-endpoints")
+    @Import(module = "kelson:scheduler/tables@0.1.2", name = "task-endpoints")
     private static native void taskEndpointsImport(int p0, int p1, int result);
 
     public static AgentColumns agents(int page) {
@@ -139,7 +143,7 @@ public final class Tables {
             w.field("free-disk").longs());
     }
 
-    @Import(module = "kelson:scheduler/tables@0.1.1", name = "agents")
+    @Import(module = "kelson:scheduler/tables@0.1.2", name = "agents")
     private static native void agentsImport(int p0, int result);
 
     public static java.util.Map<String, String> agentAttributes(int agent) {
@@ -148,7 +152,7 @@ public final class Tables {
         return w.isSome() ? w.stringPairs() : null;
     }
 
-    @Import(module = "kelson:scheduler/tables@0.1.1", name = "agent-attributes")
+    @Import(module = "kelson:scheduler/tables@0.1.2", name = "agent-attributes")
     private static native void agentAttributesImport(int p0, int result);
 
     public static String[] resourceNames() {
@@ -157,7 +161,7 @@ public final class Tables {
         return w.strings();
     }
 
-    @Import(module = "kelson:scheduler/tables@0.1.1", name = "resource-names")
+    @Import(module = "kelson:scheduler/tables@0.1.2", name = "resource-names")
     private static native void resourceNamesImport(int result);
 
     public static ResourceColumns agentResource(int page, int place) {
@@ -168,7 +172,7 @@ public final class Tables {
             w.field("free").longs());
     }
 
-    @Import(module = "kelson:scheduler/tables@0.1.1", name = "agent-resource")
+    @Import(module = "kelson:scheduler/tables@0.1.2", name = "agent-resource")
     private static native void agentResourceImport(int p0, int p1, int result);
 
     public static DeviceColumns agentDevices(int[] agent, String name) {
@@ -179,7 +183,7 @@ public final class Tables {
             w.field("free").longs());
     }
 
-    @Import(module = "kelson:scheduler/tables@0.1.1", name = "agent-devices")
+    @Import(module = "kelson:scheduler/tables@0.1.2", name = "agent-devices")
     private static native void agentDevicesImport(int p0, int p1, int p2, int p3, int result);
 
     public static String[] agentDeviceIds(int[] agent, String name) {
@@ -188,7 +192,7 @@ public final class Tables {
         return w.strings();
     }
 
-    @Import(module = "kelson:scheduler/tables@0.1.1", name = "agent-device-ids")
+    @Import(module = "kelson:scheduler/tables@0.1.2", name = "agent-device-ids")
     private static native void agentDeviceIdsImport(int p0, int p1, int p2, int p3, int result);
 
     public static VolumeColumns volumes(long workload, long generation, int template, int page) {
@@ -199,7 +203,7 @@ public final class Tables {
             w.field("agent").ints());
     }
 
-    @Import(module = "kelson:scheduler/tables@0.1.1", name = "volumes")
+    @Import(module = "kelson:scheduler/tables@0.1.2", name = "volumes")
     private static native void volumesImport(long p0, long p1, int p2, int p3, int result);
 
     public static SuitableColumns suitableAgents(long workload, long generation, int template, int after) {
@@ -210,8 +214,37 @@ public final class Tables {
             w.field("suitable-flags").ints());
     }
 
-    @Import(module = "kelson:scheduler/tables@0.1.1", name = "suitable-agents")
+    @Import(module = "kelson:scheduler/tables@0.1.2", name = "suitable-agents")
     private static native void suitableAgentsImport(long p0, long p1, int p2, int p3, int result);
+
+    public static SlotPlanColumns slotPlan(long workload, int count, int options, int maxUnavailable, int maxSurge, long minHealthy, long backoffInitial, int backoffFactor, long backoffMax) {
+        Wire w = Wire.begin().put(workload).put(count).put(options).put(maxUnavailable).put(maxSurge).put(minHealthy).put(backoffInitial).put(backoffFactor).put(backoffMax);
+        if (!w.send("tables.slot-plan")) slotPlanImport(w.longAt(0), w.intAt(1), w.intAt(2), w.intAt(3), w.intAt(4), w.longAt(5), w.longAt(6), w.intAt(7), w.longAt(8), w.resultArea());
+        return new SlotPlanColumns(
+            w.field("task").longs(),
+            w.field("action").ints(),
+            w.field("slot").ints(),
+            w.field("agent").ints(),
+            w.field("wake-at").longs());
+    }
+
+    @Import(module = "kelson:scheduler/tables@0.1.2", name = "slot-plan")
+    private static native void slotPlanImport(long p0, int p1, int p2, int p3, int p4, long p5, long p6, int p7, long p8, int result);
+
+    public static SlotStatusColumns slotStatus(long workload, int waiting, String shape) {
+        Wire w = Wire.begin().put(workload).put(waiting).put(shape);
+        if (!w.send("tables.slot-status")) slotStatusImport(w.longAt(0), w.intAt(1), w.intAt(2), w.intAt(3), w.resultArea());
+        return new SlotStatusColumns(
+            w.field("health").ints(),
+            w.field("rollout").ints(),
+            w.field("reason").strings(),
+            w.field("message").strings(),
+            w.field("healthy").ints(),
+            w.field("stale").ints());
+    }
+
+    @Import(module = "kelson:scheduler/tables@0.1.2", name = "slot-status")
+    private static native void slotStatusImport(long p0, int p1, int p2, int p3, int result);
 
     public static OfferColumns offers(int page) {
         Wire w = Wire.begin().put(page);
@@ -223,7 +256,7 @@ public final class Tables {
             w.field("count").ints());
     }
 
-    @Import(module = "kelson:scheduler/tables@0.1.1", name = "offers")
+    @Import(module = "kelson:scheduler/tables@0.1.2", name = "offers")
     private static native void offersImport(int p0, int result);
 
     public static OfferDemandColumns offerDemands(int page) {
@@ -235,7 +268,7 @@ public final class Tables {
             w.field("template").ints());
     }
 
-    @Import(module = "kelson:scheduler/tables@0.1.1", name = "offer-demands")
+    @Import(module = "kelson:scheduler/tables@0.1.2", name = "offer-demands")
     private static native void offerDemandsImport(int p0, int result);
 
     public static RefusalColumns refusals(int page) {
@@ -247,7 +280,7 @@ public final class Tables {
             w.field("reason").strings());
     }
 
-    @Import(module = "kelson:scheduler/tables@0.1.1", name = "refusals")
+    @Import(module = "kelson:scheduler/tables@0.1.2", name = "refusals")
     private static native void refusalsImport(int p0, int result);
 
     public static RefusalDetailColumns refusalDetails(int page) {
@@ -259,7 +292,7 @@ public final class Tables {
             w.field("slot").ints());
     }
 
-    @Import(module = "kelson:scheduler/tables@0.1.1", name = "refusal-details")
+    @Import(module = "kelson:scheduler/tables@0.1.2", name = "refusal-details")
     private static native void refusalDetailsImport(int p0, int result);
 
     public static CallColumns calls(int page) {
@@ -272,7 +305,7 @@ public final class Tables {
             w.field("caller").strings());
     }
 
-    @Import(module = "kelson:scheduler/tables@0.1.1", name = "calls")
+    @Import(module = "kelson:scheduler/tables@0.1.2", name = "calls")
     private static native void callsImport(int p0, int result);
 
     public static String callArguments(long call) {
@@ -281,7 +314,7 @@ public final class Tables {
         return w.isSome() ? w.string() : null;
     }
 
-    @Import(module = "kelson:scheduler/tables@0.1.1", name = "call-arguments")
+    @Import(module = "kelson:scheduler/tables@0.1.2", name = "call-arguments")
     private static native void callArgumentsImport(long p0, int result);
 
     public static MessageColumns messages(int page) {
@@ -293,7 +326,7 @@ public final class Tables {
             w.field("body").strings());
     }
 
-    @Import(module = "kelson:scheduler/tables@0.1.1", name = "messages")
+    @Import(module = "kelson:scheduler/tables@0.1.2", name = "messages")
     private static native void messagesImport(int p0, int result);
 
     public static String config() {
@@ -302,6 +335,6 @@ public final class Tables {
         return w.string();
     }
 
-    @Import(module = "kelson:scheduler/tables@0.1.1", name = "config")
+    @Import(module = "kelson:scheduler/tables@0.1.2", name = "config")
     private static native void configImport(int result);
 }
