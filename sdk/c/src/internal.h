@@ -335,12 +335,4 @@ typedef kelson_json kl_say(const char *line);
 // Takes a call of an export, and returns what the harness says after it.
 typedef kelson_json kl_entry(kelson_json call, kl_say *say);
 
-// `kelson_suitable` with all bits of `suitable-flags`, which include the capacity estimate.
-typedef struct {
-    uint32_t agent;
-    bool is_open;
-    uint32_t flags;
-} kl_suitable;
-const kl_suitable *kl_suitable_agents(const kelson_work *work, size_t *count);
-
 #endif

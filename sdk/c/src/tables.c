@@ -308,14 +308,6 @@ const kelson_slot *kelson_volumes(const kelson_work *work, uint64_t generation, 
 }
 
 const kelson_suitable *kelson_suitable_agents(const kelson_work *work, size_t *count) {
-    const kl_suitable *rows = kl_suitable_agents(work, count);
-    kl_list found = {0};
-    for (size_t row = 0; row < *count; row++)
-        *KL_PUSH(&found, kelson_suitable) = (kelson_suitable){rows[row].agent, rows[row].is_open};
-    return found.items;
-}
-
-const kl_suitable *kl_suitable_agents(const kelson_work *work, size_t *count) {
     kl_list found = {0};
     for (uint32_t after = 0;;) {
         kelson_scheduler_tables_suitable_columns_t rows;
@@ -323,8 +315,8 @@ const kl_suitable *kl_suitable_agents(const kelson_work *work, size_t *count) {
         if (!rows.agent.len) break;
         for (size_t row = 0; row < rows.agent.len; row++) {
             after = rows.agent.ptr[row];
-            uint32_t flags = rows.suitable_flags.ptr[row];
-            *KL_PUSH(&found, kl_suitable) = (kl_suitable){after, flags & 1, flags};
+            bool is_open = rows.suitable_flags.ptr[row] & 1;
+            *KL_PUSH(&found, kelson_suitable) = (kelson_suitable){after, is_open};
         }
     }
     *count = found.count;
