@@ -48,11 +48,7 @@ func (b Backoff) Problems(at Path) []Problem {
 // Everything else pauses, a death by a signal from nowhere included: a program that faults looks
 // the same.
 func (b Backoff) RetryAt(ended Task, minHealthy time.Duration) Time {
-	return b.retryAt(ended.taskRow, minHealthy)
-}
-
-func (b Backoff) retryAt(ended taskRow, minHealthy time.Duration) Time {
-	if isForgiven(ended, minHealthy) {
+	if isForgiven(ended.taskRow, minHealthy) {
 		return ended.StateSince()
 	}
 	return ended.StateSince().Add(b.Pause(ended.Attempts()))

@@ -18,7 +18,7 @@ type cluster struct {
 	isAllNamed bool
 	tasks      taskTable
 	agents     agentTable
-	// unready has the few agents that are not ready, which are asked for at each task.
+	// unready has the few agents that are not ready.
 	unready map[AgentID]AgentState
 }
 
@@ -127,14 +127,6 @@ func (c *cluster) decode(r *record, into *Workload) {
 	into.Generation, into.GenerationSince = v.Generation[row], Time(v.GenerationSince[row])
 	into.GoodGeneration, into.GoodTemplateID = v.GoodGeneration[row], v.GoodTemplateId[row]
 	into.QuarantinedGeneration = v.QuarantinedGeneration[row]
-}
-
-// stateOf returns that of a task's agent.
-func (c *cluster) stateOf(task taskRow) AgentState {
-	if len(c.unready) == 0 {
-		return AgentReady
-	}
-	return c.unready[task.agent()]
 }
 
 // read takes in the rows of this call, and returns the workloads that they concern, in no order.

@@ -42,7 +42,6 @@ type taskRow struct {
 
 func (t taskRow) isThere() bool        { return t.row != 0 }
 func (t taskRow) id() TaskID           { return TaskID(t.table.Id[t.row]) }
-func (t taskRow) slot() int            { return int(t.table.Slot[t.row]) }
 func (t taskRow) agent() AgentID       { return AgentID(t.table.Agent[t.row]) }
 func (t taskRow) has(flag uint32) bool { return t.table.TaskFlags[t.row]&flag != 0 }
 

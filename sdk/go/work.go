@@ -106,57 +106,6 @@ func (w *Work) SuitableAgents() []Suitable {
 	}
 }
 
-// A successor fits nowhere, only if no other one is waiting, or along with all others.
-const fitsNowhere, fitsAlone, fitsAlways = 0, 1, 2
-
-// retryBlocked is when to check a blocked replacement again. Freed capacity triggers no turn.
-const retryBlocked Time = 30_000
-
-// successors reads the kernel's capacity estimate, and returns a function that rates the
-// successor of a task.
-func (w *Work) successors(isPerAgent bool) func(taskRow) int {
-	const open, noFree, noInPlace, notAllInPlace, notAllFree = 1, 2, 4, 8, 16
-	flags, homes := map[AgentID]uint32{}, w.Volumes()
-	fit := func(agent AgentID, none, notAll uint32) int {
-		switch {
-		case flags[agent]&(open|none) != open:
-			return fitsNowhere
-		case flags[agent]&notAll != 0:
-			return fitsAlone
-		}
-		return fitsAlways
-	}
-	// Two are enough, since one may be the task's own.
-	var free []AgentID
-	for after, more := uint32(0), true; more; {
-		rows := tables.SuitableAgents(uint64(w.ID), w.Generation, 0, after)
-		more = len(rows.Agent) > 0
-		for i, agent := range rows.Agent {
-			flags[AgentID(agent)], after = rows.SuitableFlags[i], agent
-			if len(free) < 2 && fit(AgentID(agent), noFree, 0) != fitsNowhere {
-				free = append(free, AgentID(agent))
-			}
-		}
-	}
-	return func(task taskRow) int {
-		best := fit(task.agent(), noInPlace, notAllInPlace)
-		switch home, hasVolumes := homes[task.slot()]; {
-		case hasVolumes && home == 0:
-			return fitsNowhere
-		case hasVolumes || isPerAgent:
-			return best
-		case task.Deadline() != 0:
-			best = fitsNowhere
-		}
-		for _, agent := range free {
-			if agent != task.agent() {
-				best = max(best, fit(agent, noFree, notAllFree))
-			}
-		}
-		return best
-	}
-}
-
 // Rand returns random numbers that go by the seed of the turn and by the workload, so that a turn
 // that is repeated or previewed decides the same.
 func (w *Work) Rand() *rand.Rand {
