@@ -12,9 +12,11 @@ public record Task(
     public enum Stop { REPLACED, SCALED_DOWN, REMOVED, UNHEALTHY }
 
     /** After a healthy life of this many ms, a failure is not part of a crash loop. */
-    static final long STEADY = 60_000;
-    private static final long FIRST_BACKOFF = 1000;
-    private static final long MAX_BACKOFF = 300_000;
+    private static final long STEADY = 60_000;
+    static final long FIRST_BACKOFF = 1000;
+    /** In thousandths. */
+    static final int BACKOFF_FACTOR = 1150;
+    static final long MAX_BACKOFF = 300_000;
 
     public boolean hasEnded() { return state >= 4 && state <= 7; }
 
@@ -38,12 +40,14 @@ public record Task(
     public long retryAt(long minHealthy) {
         if (isExcused(minHealthy)) return stateSince;
         long pause = FIRST_BACKOFF;
-        for (int i = 1; i < attempts && pause < MAX_BACKOFF; i++) pause = pause * 115 / 100;
+        for (int i = 1; i < attempts && pause < MAX_BACKOFF; i++) {
+            pause = pause * BACKOFF_FACTOR / 1000;
+        }
         return stateSince + Math.min(pause, MAX_BACKOFF);
     }
 
     /** Whether a user or its agent ended it, or it was healthy for long enough. */
-    boolean isExcused(long minHealthy) {
+    private boolean isExcused(long minHealthy) {
         long lived = Math.max(0, stateSince - healthySince);
         boolean wasHealthy = lived >= STEADY || (lived >= minHealthy && attempts <= 1);
         return (flags & 6) == 6 || (flags & 32) != 0 || (healthySince != 0 && wasHealthy);

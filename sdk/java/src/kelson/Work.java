@@ -177,6 +177,10 @@ public final class Work {
         reported = null;
     }
 
+    Task task(long taskId) {
+        return tasks.get(taskId);
+    }
+
     void put(long taskId, Task task) {
         if (task == null) tasks.remove(taskId);
         else tasks.put(taskId, task);
