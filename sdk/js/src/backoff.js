@@ -54,7 +54,7 @@ export class Backoff {
  * @param {Task} ended
  * @param {number} minHealthy
  */
-export function isForgiven(ended, minHealthy) {
+function isForgiven(ended, minHealthy) {
   const since = ended.healthySince;
   const healthyFor = since === undefined ? -1 : Math.max(ended.stateSince - since, 0);
   const wasHealthy = healthyFor >= STEADY || (healthyFor >= minHealthy && ended.attempts <= 1);

@@ -1,7 +1,5 @@
 // Quantities as manifests write them.
 
-/** @import { Amount } from "./types.js" */
-
 const DURATION = /^(?=.)(?:(\d+)h)?(?:(\d+)m(?!s))?(?:(\d+)s)?(?:(\d+)ms)?$/;
 const BYTES = /^(\d+)([KMGT])iB?$/;
 
@@ -34,16 +32,6 @@ export function bytesOf(text) {
   if (text === "0") return 0;
   const [, count, unit] = BYTES.exec(text) ?? [];
   return count && unit ? +count * 1024 ** ("KMGT".indexOf(unit) + 1) : undefined;
-}
-
-/**
- * Gives an amount of so many tasks.
- * @param {Amount} amount
- * @param {number} all
- * @param {(share: number) => number} round
- */
-export function amountOf(amount, all, round) {
-  return typeof amount === "number" ? amount : round((all * parseInt(amount, 10)) / 100);
 }
 
 /**

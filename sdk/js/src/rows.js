@@ -23,7 +23,7 @@ export const OF_WORKLOADS = /** @type {const} */ ([
 ]);
 export const OF_TASKS = /** @type {const} */ ([
   "generation", "taskState", "stateSince", "health", "healthySince", "exitCode", "attempts",
-  "taskFlags", "deadline", "soundSince",
+  "taskFlags", "deadline",
 ]);
 export const OF_AGENTS = /** @type {const} */ ([
   "agentState", "agentSince", "agentDeadline", "freeCpus", "freeMemory", "freeDisk",
@@ -38,12 +38,6 @@ export let dropWorkload;
 export let updateTask;
 /** @type {(task: Task) => void} */
 export let dropTask;
-/**
- * Since when a task works; `Infinity`: not yet; 0: it is not live, is unhealthy or is to move off.
- * `Slots` asks this of each task in each look, so it has a column of its own.
- * @type {(task: Task) => number}
- */
-export let soundSince;
 /** @type {(agent: Agent, page: AgentColumns, row: number, supplies: Supply[]) => void} */
 export let updateAgent;
 /** @type {(agent: Agent) => void} */
@@ -139,22 +133,19 @@ export class Task {
     updateTask = (task, page, row, deadline) => {
       const columns = task.#columns;
       const place = task.#place;
-      const state = (columns.taskState[place] = page.taskState[row]);
-      const health = (columns.health[place] = page.health[row]);
-      const flags = (columns.taskFlags[place] = page.taskFlags[row]);
-      const since = (columns.healthySince[place] = page.healthySince[row]);
+      columns.taskState[place] = page.taskState[row];
+      columns.health[place] = page.health[row];
+      columns.taskFlags[place] = page.taskFlags[row];
+      columns.healthySince[place] = page.healthySince[row];
       columns.stateSince[place] = page.stateSince[row];
       columns.exitCode[place] = page.exitCode[row];
       columns.attempts[place] = page.attempts[row];
       columns.deadline[place] = deadline;
-      if (state > 2 || health > 1 || flags & 2 || deadline) columns.soundSince[place] = 0;
-      else columns.soundSince[place] = (state > 1 && health && flags & 1 && since) || Infinity;
     };
     dropTask = (task) => {
       task.#columns.free.push(task.#place);
       task.#place = NOWHERE;
     };
-    soundSince = (task) => task.#columns.soundSince[task.#place];
   }
 
   /**

@@ -16,12 +16,6 @@ import { TOPIC } from "./watchers.js";
 const MOST_AT_ONCE = 4096;
 
 /**
- * Opens `Cluster.unready` to `Slots`, which has no fuel for a call about the agent of each task.
- * @type {(seat: Seat) => Context["cluster"]["unready"]}
- */
-export let unreadyOf;
-
-/**
  * One framework in one namespace, as of this turn. A workload that reads other workloads, their
  * tasks or state here is tended again when that changes.
  * @template [C=unknown]
@@ -29,10 +23,6 @@ export let unreadyOf;
 export class Seat {
   #context;
   #config;
-
-  static {
-    unreadyOf = (seat) => seat.#context.cluster.unready;
-  }
 
   /**
    * @param {Context} context

@@ -35,6 +35,13 @@ export interface Tables {
   suitableAgents(
     workload: number, generation: number, template: number, after: number,
   ): Columns<"agent" | "suitableFlags">;
+  slotPlan(
+    workload: number, count: number, options: number, maxUnavailable: number, maxSurge: number,
+    minHealthy: number, backoffInitial: number, backoffFactor: number, backoffMax: number,
+  ): Columns<"task" | "action" | "slot" | "agent" | "wakeAt">;
+  slotStatus(
+    workload: number, waiting: number, shape: string,
+  ): Columns<"health" | "rollout" | "healthy" | "stale", "reason" | "message">;
   offers(page: number): Columns<"offer" | "key" | "agent" | "count">;
   offerDemands(page: number): Columns<"workload" | "generation" | "template">;
   refusals(page: number): Columns<"group" | "subject", "reason">;

@@ -21,6 +21,12 @@ export const KILL_REASONS = ["replaced", "scaledDown", "removed", "unhealthy"];
 const MESSAGE_BYTES = 4096;
 
 /**
+ * Gives `Slots` the imports and the rows.
+ * @type {(work: Work) => Context}
+ */
+export let contextOf;
+
+/**
  * One look at one workload, whose specification is an `S`; `C` is the framework's configuration.
  *
  * Each look says anew all that is wanted: tasks to start, a wake-up. What it starts, ends, forgets
@@ -32,6 +38,10 @@ const MESSAGE_BYTES = 4096;
 export class Work {
   #context;
   #look;
+
+  static {
+    contextOf = (work) => work.#context;
+  }
 
   /**
    * @param {Context} context

@@ -87,7 +87,10 @@ const probe = framework({
   .kind("Everywhere", {
     spec: {},
     perAgent: true,
-    tend: (work) => void Slots.perAgent(work).keep(work),
+    tend(work) {
+      const { healthy } = Slots.perAgent(work).keep(work);
+      if (healthy > work.suitableAgents().length) throw new Error("more slots than agents");
+    },
   })
   .kind("Nowhere", {
     spec: {},
