@@ -34,7 +34,7 @@ class Cluster:
         self.names: dict[int, str] = {}
         # By kind and name, of those that were not removed.
         self.ids: dict[tuple[int, str], int] = {}
-        # The states of the few agents that are not ready, which are asked for at each task.
+        # The states of the few agents that are not ready.
         self.unready: dict[int, int] = {}
         self.changed: set[int] = set()
         self._of_workload: defaultdict[int, dict[int, Task]] = defaultdict(dict)

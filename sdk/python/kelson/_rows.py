@@ -12,10 +12,10 @@ from functools import cached_property
 from typing import Any, NamedTuple, Self
 
 # Hot loops compare plain numbers: a member of an enum costs a look-up each time.
-RUNNING, STOPPING, LOST = 2, 3, 7
+RUNNING, STOPPING = 2, 3
 ENDED = frozenset((4, 5, 6, 7))
 NOT_LIVE = ENDED | {STOPPING}
-HEALTHY, UNHEALTHY = 1, 2
+HEALTHY = 1
 READY, STOP_ASKED, TASK_GONE = 1, 2, 16
 DRAINING, AGENT_GONE = 1, 3
 SILENT = frozenset((2, 3))

@@ -195,7 +195,6 @@ class Tending:
         try:
             known = self.known(work.row)
             work.template, work._is_per_agent = known.template, known.spec.PER_AGENT
-            work._restarts_in_place = known.spec.RESTARTS_IN_PLACE
             if not migrate(known.spec, work, turn):
                 return False
             if not turn.attempt(lambda: self._step(known.spec, work)):

@@ -192,7 +192,6 @@ class Work(Change):
         self._wishes = Wishes({})
         self._is_cut = False
         self._is_per_agent = False
-        self._restarts_in_place = False
 
     @cached_property
     def refusals(self) -> list[Refusal]:
