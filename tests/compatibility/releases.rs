@@ -60,6 +60,13 @@ const BREAKING_CHANGES: [&str; 5] = [
     "/generations/Environment/staging was 1, and is 2",
 ];
 
+/// The starts of the differences about unexported Go methods, which a snapshot lists by mistake.
+const NEVER_PUBLIC: [&str; 3] = [
+    "/go/go: func (Backoff) retryAt(",
+    "/go/go: func (Kind) blank(",
+    "/go/go: func (Slots) status(",
+];
+
 /// Compares with each release that has the scenario's feature, and so a record of it.
 fn assert_compatible(scenario: &str) {
     let mut releases = releases();
@@ -68,7 +75,8 @@ fn assert_compatible(scenario: &str) {
     for release in releases {
         let file = release.join(format!("{scenario}.json"));
         let mut lost = losses("", &read_json(&file), &observe(scenario, &release));
-        lost.retain(|it| !BREAKING_CHANGES.iter().any(|known| it.starts_with(known)));
+        let expected = || BREAKING_CHANGES.iter().chain(&NEVER_PUBLIC);
+        lost.retain(|it| !expected().any(|known| it.starts_with(known)));
         assert!(
             lost.is_empty(),
             "incompatible with {}:\n{}",

@@ -68,7 +68,7 @@ def go(sdk: Path) -> Iterator[str]:
         package = file.parent.name
         for parent, text in outline(file, "\t"):
             if not parent and re.match(
-                r"(func( \((\w+ )?\*?[A-Z].*?\))?|type|const|var) [A-Z]", text
+                r"(func( \((\w+ )?\*?[A-Z][^)]*\))?|type|const|var) [A-Z]", text
             ):
                 anonymous = re.sub(r"^func \(\w+ ", "func (", text)
                 yield f"{package}: " + re.split(r" ?\{ | = ", anonymous)[0]
