@@ -8,5 +8,6 @@ mod compile_cache;
 mod difference;
 mod release_skew;
 mod releases;
+mod scheduler_imports;
 mod template_growth;
 mod upgrade;

@@ -13,7 +13,7 @@ use crate::releases::DEADLINE;
 
 const WEB: &str = "kelson/two-tier/web.yaml";
 
-fn eventually(what: &str, mut check: impl FnMut() -> Result<()>) -> Result<()> {
+pub(crate) fn eventually(what: &str, mut check: impl FnMut() -> Result<()>) -> Result<()> {
     wait_for(what, DEADLINE, || {
         Ok(check().map_or_else(|it| Look::NotYet(format!("{it:#}")), Look::Found))
     })

@@ -188,6 +188,8 @@ features! {
     ExtendedNodeConditions = 5, before: "they are dropped from a report";
     /// A source needs `may.hostAccess` for tasks that reach their host, also in a manual edit.
     HostAccess = 5, before: "the field is rejected, and edits are not checked";
+    /// A scheduler imports the host's functions for slots and demand, of scheduler API 0.1.2.
+    HostPlanning = 5, before: "its framework waits, because older members cannot load it";
     /// `publish` filters the ports of a task in its node's network.
     PortFilters = 5, before: "the template is rejected";
     /// Generations are grouped into releases, which a rollback restores.

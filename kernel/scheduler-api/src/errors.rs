@@ -1,5 +1,21 @@
 //! The errors of calling a scheduler and of loading a component.
 
+use kelson_model::feature::Feature;
+
+/// A function that a component imports, and that some members of the cluster may lack.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+#[error(
+    "it imports {function}, which requires cluster version {}; it is activated once all members \
+     are upgraded",
+    feature.since()
+)]
+pub struct UnsupportedImport {
+    /// Its interface and name, such as `tables.slot-plan`.
+    pub function: &'static str,
+    /// The feature from which every member has it.
+    pub feature: Feature,
+}
+
 /// Why a call was aborted. It has had no effect.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum TurnError {
@@ -72,7 +88,7 @@ pub enum ComponentLoadError {
     /// It imports something that the sandbox does not provide, such as clocks, randomness or files.
     #[error("imports {0}, which the sandbox does not provide")]
     ForbiddenImport(String),
-    /// It does not export `kelson:scheduler/scheduler@0.1.1`, or with other types.
+    /// It does not export `kelson:scheduler/scheduler@0.1`, or with other types.
     #[error("does not export the scheduler interface: {0}")]
     MissingExport(String),
     /// `describe` trapped, failed or returned an invalid description.

@@ -8,7 +8,7 @@ use kelson_model::object::{Namespace, ObjectKey};
 use kelson_model::quantity::Millis;
 use kelson_model::time::ClusterTime;
 
-use crate::errors::{ComponentLoadError, TurnError};
+use crate::errors::{ComponentLoadError, TurnError, UnsupportedImport};
 use crate::outcome::TurnOutcome;
 use crate::recording::RecordingFormat;
 use crate::request::{SeatId, TurnRequest};
@@ -188,6 +188,18 @@ pub trait ForkTurns {
         Err(ComponentLoadError::NotCompiled(
             "this host cannot compile components".to_owned(),
         ))
+    }
+
+    /// The first import of a component that a cluster of this version does not support.
+    ///
+    /// # Errors
+    /// Neither the fork nor its host has loaded the component.
+    fn unsupported_import(
+        &self,
+        _component: &Digest,
+        _cluster_version: u32,
+    ) -> Result<Option<UnsupportedImport>, TurnError> {
+        Ok(None)
     }
 
     /// Runs one turn, first restoring an instance if there is none.

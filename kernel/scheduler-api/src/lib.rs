@@ -22,7 +22,7 @@ pub mod refusal;
 mod request;
 pub mod turn_size;
 
-pub use self::errors::{ComponentLoadError, TurnError};
+pub use self::errors::{ComponentLoadError, TurnError, UnsupportedImport};
 pub use self::host::{
     COMPILE_TIMEOUT, ForkTurns, LogLine, Problem, SchedulerHost, SharedBytes, StandbyInstance,
 };

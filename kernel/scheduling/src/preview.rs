@@ -268,16 +268,19 @@ impl Fork {
             let Some(spec) = spec.and_then(|it| FrameworkSpec::deserialize(it).ok()) else {
                 continue;
             };
-            let description = match host
-                .fork()
-                .load(digest, component, &candidates.ceiling.each)
-            {
+            let mut turns = host.fork();
+            let description = match turns.load(digest, component, &candidates.ceiling.each) {
                 Ok(description) => description,
                 Err(fault) => {
                     hold(FrameworkFailureCause::BadComponent, fault.to_string());
                     continue;
                 }
             };
+            if let Ok(Some(import)) = turns.unsupported_import(digest, self.state.cluster_version) {
+                hold(FrameworkFailureCause::NotAllowed, import.to_string());
+                continue;
+            }
+            drop(turns);
             let install = InstallFramework {
                 key: key.clone(),
                 component: digest.clone(),

@@ -1,11 +1,12 @@
 //! Activates the frameworks that the state declares, or records why it cannot.
 //!
 //! *Flow:* after each state change or component load, it reconciles the built-in frameworks, then
-//! Framework objects that have a new generation or were waiting for a kind or for tasks to exit.
-//! *Guarantees:* a loading component blocks no other framework. An unusable component leaves its
-//! predecessor active and its error in the state. No framework failure stops this loop. *Assumes:*
-//! a quorum holds the referenced blobs, and `component_loader.rs` loads them. *Caveats:* a failed
-//! proposal is retried after a second.
+//! Framework objects that have a new generation or were waiting for a kind, for tasks to exit or
+//! for a cluster version. *Guarantees:* a loading component blocks no other framework. An unusable
+//! component leaves its predecessor active and its error in the state. Every member has the imports
+//! of an active component. No framework failure stops this loop. *Assumes:* a quorum holds the
+//! referenced blobs, and `component_loader.rs` loads them. *Caveats:* a failed proposal is retried
+//! after a second.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -57,6 +58,8 @@ enum InstallOutcome {
     Loading,
     /// It waits for the state to change.
     Waiting(Box<InstallFramework>),
+    /// It waits for the cluster version of this feature.
+    Unsupported(Feature),
     /// A transient error on this node prevented it.
     Retry,
 }
@@ -98,7 +101,9 @@ pub async fn run_frameworks(kernel: LeaderTerm) {
             };
             match outcome {
                 Ok(InstallOutcome::Settled) => {}
-                Ok(InstallOutcome::Loading) => left.push((boxed, None)),
+                Ok(InstallOutcome::Loading | InstallOutcome::Unsupported(_)) => {
+                    left.push((boxed, None));
+                }
                 Ok(InstallOutcome::Waiting(install)) => left.push((boxed, Some(install))),
                 Ok(InstallOutcome::Retry) => {
                     needs_retry = true;
@@ -196,6 +201,9 @@ fn pending_frameworks(
             Some((generation, _)) if *generation != object.generation => true,
             Some((_, InstallOutcome::Waiting(install))) => {
                 activation_error(state, install).is_none()
+            }
+            Some((_, InstallOutcome::Unsupported(feature))) => {
+                state.has(*feature) || !state.frameworks.contains_key(*key)
             }
             // It may have been deleted and re-created between passes.
             Some((_, InstallOutcome::Settled)) => !state.frameworks.contains_key(*key),
@@ -349,6 +357,9 @@ async fn install(
     let reason = match loaded {
         Ok(Ok(description)) => {
             info!(framework = %key.name, component = %digest, "component loaded");
+            if let Some(outcome) = check_imports(kernel, &key, &digest, &options).await? {
+                return Ok(outcome);
+            }
             let install = options.command(kernel, key, digest, description);
             return activate(kernel, install).await;
         }
@@ -365,6 +376,36 @@ async fn install(
         ..FailFramework::new(key, digest, FrameworkFailureCause::BadComponent, &reason)
     };
     record_failure(kernel, fault).await
+}
+
+/// Refuses a loaded component that an older member could not load. Returns `None` if all can.
+async fn check_imports(
+    kernel: &LeaderTerm,
+    key: &ObjectKey,
+    digest: &Digest,
+    options: &InstallOptions,
+) -> Result<Option<InstallOutcome>, SubmitError> {
+    // Built-in schedulers import only released functions, and checking would load their code.
+    if options.is_built_in {
+        return Ok(None);
+    }
+    let (host, component) = (kernel.host().clone(), digest.clone());
+    let version = kernel.state().cluster_version;
+    let import = match blocking(move || host.fork().unsupported_import(&component, version)).await {
+        Ok(Ok(Some(import))) => import,
+        Ok(Ok(None)) => return Ok(None),
+        Ok(Err(_)) | Err(_) => {
+            warn!(framework = %key.name, component = %digest, "cannot check its imports; retrying");
+            return Ok(Some(InstallOutcome::Retry));
+        }
+    };
+    let (cause, reason) = (FrameworkFailureCause::NotAllowed, import.to_string());
+    let fault = FailFramework {
+        generation: options.generation,
+        ..FailFramework::new(key.clone(), digest.clone(), cause, &reason)
+    };
+    record_failure(kernel, fault).await?;
+    Ok(Some(InstallOutcome::Unsupported(import.feature)))
 }
 
 /// Proposes a framework's installation or upgrade. If `apply` objects, it is retried once the

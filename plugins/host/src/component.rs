@@ -2,8 +2,9 @@
 
 use std::sync::Arc;
 
+use kelson_model::feature::Feature;
 use kelson_model::framework::{Description, Limits};
-use kelson_scheduler_api::{ComponentLoadError, SharedBytes};
+use kelson_scheduler_api::{ComponentLoadError, SharedBytes, UnsupportedImport};
 use parking_lot::{Mutex, MutexGuard};
 use wasmtime::Engine;
 use wasmtime::component::types::ComponentItem;
@@ -26,11 +27,30 @@ const ALLOWED_IMPORTS: [&str; 6] = [
     "kelson:scheduler/log",
 ];
 
+const SLOT_PLAN: &str = "tables.slot-plan";
+
+/// The functions that an older member lacks, and the feature from which every member has them.
+const GATED_IMPORTS: [(&str, Feature); 4] = [
+    (SLOT_PLAN, Feature::HostPlanning),
+    ("tables.slot-status", Feature::HostPlanning),
+    ("outcome.add-demand", Feature::HostPlanning),
+    ("outcome.sync-demand", Feature::HostPlanning),
+];
+
+/// The functions that a cluster of this version does not support.
+pub(crate) fn unsupported_in(cluster_version: u32) -> impl Iterator<Item = UnsupportedImport> {
+    let gated = GATED_IMPORTS.into_iter();
+    gated
+        .filter(move |(_, feature)| !feature.is_in(cluster_version))
+        .map(|(function, feature)| UnsupportedImport { function, feature })
+}
+
 /// Linked code from which instances are created.
 pub(crate) enum Code {
     Component {
         pre: FrameworkPre<Sandbox>,
-        imports_slot_plan: bool,
+        /// Its imports among [`GATED_IMPORTS`].
+        gated_imports: Vec<&'static str>,
     },
     Native(Arc<dyn Native>),
 }
@@ -38,10 +58,13 @@ pub(crate) enum Code {
 impl Code {
     /// Whether it can call `tables.slot-plan`.
     pub(crate) fn plans_slots(&self) -> bool {
+        self.imports(SLOT_PLAN)
+    }
+
+    /// Whether it can call one of [`GATED_IMPORTS`].
+    pub(crate) fn imports(&self, function: &'static str) -> bool {
         match self {
-            Self::Component {
-                imports_slot_plan, ..
-            } => *imports_slot_plan,
+            Self::Component { gated_imports, .. } => gated_imports.contains(&function),
             Self::Native(_) => true,
         }
     }
@@ -112,18 +135,20 @@ pub(crate) fn link(engine: &Engine, component: &Component) -> Result<Code, Compo
     let pre = linker.instantiate_pre(component).map_err(forbidden)?;
     let pre = FrameworkPre::new(pre)
         .map_err(|error| ComponentLoadError::MissingExport(explain(&error)))?;
-    Ok(Code::Component {
-        pre,
-        imports_slot_plan: imports_function(engine, component, "slot-plan"),
-    })
+    let gated = GATED_IMPORTS.into_iter().map(|(function, _)| function);
+    let gated_imports = gated
+        .filter(|function| imports_function(engine, component, function))
+        .collect();
+    Ok(Code::Component { pre, gated_imports })
 }
 
-/// Whether one of the imported interfaces has this function.
+/// Whether it imports a function such as `tables.tasks`. Linking has checked the interface.
 fn imports_function(engine: &Engine, component: &Component, function: &str) -> bool {
+    let name = function.split_once('.').map_or(function, |(_, name)| name);
     let component_type = component.component_type();
     component_type.imports(engine).any(|(_, import)| {
         matches!(import.ty, ComponentItem::ComponentInstance(interface)
-            if interface.get_export(engine, function).is_some())
+            if interface.get_export(engine, name).is_some())
     })
 }
 

@@ -12,7 +12,7 @@ use kelson_model::object::{Namespace, ObjectKey};
 use kelson_model::text;
 use kelson_scheduler_api::{
     ComponentLoadError, ForkTurns, LogLine, Problem, RecordingFormat, SchedulerHost, SeatId,
-    SharedBytes, StandbyInstance, TurnError, TurnOutcome, TurnRequest,
+    SharedBytes, StandbyInstance, TurnError, TurnOutcome, TurnRequest, UnsupportedImport,
 };
 use parking_lot::{Mutex, MutexGuard};
 use wasmtime::Engine;
@@ -601,6 +601,15 @@ struct ForkHost<'a> {
     own: BTreeMap<Digest, Arc<LoadedScheduler>>,
 }
 
+impl ForkHost<'_> {
+    fn loaded(&self, component: &Digest) -> Result<Arc<LoadedScheduler>, TurnError> {
+        match self.own.get(component) {
+            Some(own) => Ok(Arc::clone(own)),
+            None => self.host.loaded(component, "turn"),
+        }
+    }
+}
+
 impl ForkTurns for ForkHost<'_> {
     fn load(
         &mut self,
@@ -614,11 +623,22 @@ impl ForkTurns for ForkHost<'_> {
         Ok(description)
     }
 
+    fn unsupported_import(
+        &self,
+        digest: &Digest,
+        cluster_version: u32,
+    ) -> Result<Option<UnsupportedImport>, TurnError> {
+        // The code stays on disk if the cluster supports every function.
+        for import in component::unsupported_in(cluster_version) {
+            if self.loaded(digest)?.code.imports(import.function) {
+                return Ok(Some(import));
+            }
+        }
+        Ok(None)
+    }
+
     fn turn(&self, request: &TurnRequest) -> Result<TurnOutcome, TurnError> {
-        let loaded = match self.own.get(&request.component) {
-            Some(own) => Arc::clone(own),
-            None => self.host.loaded(&request.component, "turn")?,
-        };
+        let loaded = self.loaded(&request.component)?;
         (self.host).run_turn(
             &self.seats,
             &loaded,
