@@ -216,7 +216,7 @@ impl Instance {
         let sandbox = self.guest.sandbox();
         sandbox.memory.set_view(Some(Arc::clone(&request.view)));
         if let Some(cluster) = &mut sandbox.slot_rows {
-            slot_rows::update(cluster, &rows, request.view.as_ref());
+            slot_rows::update(cluster, &rows);
         }
         sandbox.tables = Tables {
             rows,

@@ -58,6 +58,9 @@ mod template;
 mod text;
 mod unsandboxed;
 mod usage;
+mod workload_demand;
+#[cfg(test)]
+mod workload_demand_tests;
 
 pub use cache_location::{command_cache_dir, kernel_cache_dir};
 pub use compiler::{ChildCompiler, CompileError, CompileLimits, Compiler, compile_file};

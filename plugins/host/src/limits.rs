@@ -88,7 +88,7 @@ pub(crate) const COMPILE_CPU_SECONDS: u64 = 600;
 pub(crate) const COMPILE_WALL: Duration = Duration::from_millis(api::COMPILE_TIMEOUT.0);
 
 /// The largest integer that all guest languages can represent.
-const MAX_SAFE_INTEGER: u64 = (1 << 53) - 1;
+pub(crate) const MAX_SAFE_INTEGER: u64 = (1 << 53) - 1;
 
 impl bindings::limits::Host for Sandbox {
     fn all(&mut self) -> wasmtime::Result<Vec<(String, u64)>> {

@@ -37,6 +37,12 @@ impl Meter {
         Ok(())
     }
 
+    /// Charges `cost` units for each of `items`.
+    pub(crate) fn charge_each(&mut self, items: usize, cost: u64) -> Result<(), ApiViolation> {
+        let items = u64::try_from(items).unwrap_or(u64::MAX);
+        self.charge_units(items.saturating_mul(cost))
+    }
+
     /// The total budget.
     pub(crate) fn budget(&self) -> u64 {
         self.budget

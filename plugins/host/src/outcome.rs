@@ -2,6 +2,8 @@
 //! violation aborts the call immediately. Output beyond the turn's limits is dropped.
 
 mod demand;
+#[cfg(test)]
+mod tests;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -22,6 +24,7 @@ use crate::call_error::ApiViolation;
 use crate::limits;
 use crate::sandbox::Sandbox;
 use crate::text;
+use crate::workload_demand::{DemandRequest, DemandRows};
 
 use self::demand::{DemandColumns, check_count};
 
@@ -33,6 +36,8 @@ pub(crate) struct Outcome {
     pub(crate) demand_changes: Vec<Demand>,
     pub(crate) wake_at: Option<ClusterTime>,
     pub(crate) wake_at_wall: Option<WallTime>,
+    /// The rows for the next `sync-demand` call.
+    pub(crate) added_demand: DemandRows,
     /// The remaining number of tasks in each offer of this turn.
     capacity: Vec<u32>,
     /// The required agent for rows of the next `demand` call, by key.
@@ -70,7 +75,11 @@ impl Outcome {
 }
 
 /// Checks that all columns have `rows` rows.
-fn check_columns(function: &str, rows: usize, columns: &[usize]) -> Result<(), ApiViolation> {
+pub(crate) fn check_columns(
+    function: &str,
+    rows: usize,
+    columns: &[usize],
+) -> Result<(), ApiViolation> {
     if columns.iter().all(|column| *column == rows) {
         return Ok(());
     }
@@ -542,6 +551,38 @@ impl bindings::outcome::Host for Sandbox {
         Ok(())
     }
 
+    fn add_demand(
+        &mut self,
+        workload: u64,
+        generation: u64,
+        tag: u32,
+        agent: Vec<u32>,
+        count: Vec<u32>,
+        options: u32,
+        priority: i32,
+        choices: u32,
+        min: u32,
+        until: u64,
+    ) -> wasmtime::Result<()> {
+        self.require_turn("outcome.add-demand")?;
+        let request = DemandRequest {
+            workload,
+            generation,
+            tag,
+            options,
+            priority,
+            choices,
+            min,
+            until,
+        };
+        Ok(self.add_demand_rows(&request, &agent, &count)?)
+    }
+
+    fn sync_demand(&mut self, workload: Vec<u64>) -> wasmtime::Result<()> {
+        self.require_turn("outcome.sync-demand")?;
+        self.sync_workload_demand(workload)
+    }
+
     fn bytes_left(&mut self) -> wasmtime::Result<u64> {
         self.require_turn("outcome.bytes-left")?;
         self.meter.charge(0)?;
@@ -588,83 +629,5 @@ impl bindings::outcome::Host for Sandbox {
         };
         self.record(0, op);
         Ok(())
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    #![expect(clippy::unwrap_used, reason = "tests")]
-    use kelson_model::framework::Limits;
-    use kelson_scheduler_api::turn_size::TURN_BYTES;
-
-    use super::*;
-    use crate::bindings::outcome::Host;
-    use crate::meter::Meter;
-    use crate::sandbox::Call;
-
-    fn in_a_turn() -> Sandbox {
-        let mut sandbox = Sandbox::new(&Limits::default());
-        sandbox.call = Call::Turn;
-        sandbox.meter = Meter::new(u64::MAX);
-        sandbox.outcome = Outcome::new(&[], Limits::default().operations);
-        sandbox
-    }
-
-    #[test]
-    fn demand_larger_than_a_turn_is_recorded_in_parts() {
-        let mut sandbox = in_a_turn();
-        let count = 10_000;
-        let keys: Vec<u64> = (1..=count).collect();
-        let ones = vec![1_u32; keys.len()];
-        let (numbers, priorities) = (keys.clone(), vec![0_i32; keys.len()]);
-        let stated = sandbox.demand(
-            keys.clone(),
-            numbers,
-            keys,
-            ones.clone(),
-            ones.clone(),
-            ones,
-            priorities,
-        );
-        stated.unwrap();
-        assert_eq!(sandbox.outcome.demand, None);
-        let rows = TURN_BYTES / u64::from(RowCost::Demand.bytes());
-        let noted = u64::try_from(sandbox.outcome.demand_changes.len()).unwrap();
-        assert_eq!(noted, rows);
-        assert!(sandbox.output_size.full().is_some());
-    }
-
-    #[test]
-    fn settings_before_a_demand_are_bounded_by_the_row_limit() {
-        let mut sandbox = in_a_turn();
-        let keys = |first: u64| (first..first + 60_000).collect::<Vec<u64>>();
-        sandbox.demand_sparing(keys(0)).unwrap();
-        sandbox.demand_agent(keys(0), vec![1; 60_000]).unwrap();
-        assert!(sandbox.demand_sparing(keys(60_000)).is_err());
-        assert_eq!(sandbox.outcome.sparing.len(), 60_000);
-    }
-
-    #[test]
-    fn output_beyond_the_limit_is_dropped_with_its_whole_group() {
-        let mut sandbox = in_a_turn();
-        sandbox.outcome.limit = 3;
-        let forget = |sandbox: &mut Sandbox, group: Vec<u32>| {
-            let tasks = (0..).take(group.len()).collect();
-            sandbox.forget(group, tasks).unwrap();
-        };
-        forget(&mut sandbox, vec![0, 7, 8]);
-        assert_eq!(sandbox.output_size.full(), None);
-        forget(&mut sandbox, vec![7, 9]);
-        sandbox.note(1, "more".to_owned()).unwrap();
-        assert_eq!(sandbox.outcome.operations.len(), 3);
-        let cut = [0, 7, 8, 9].map(|group| sandbox.output_size.is_truncated(group));
-        assert_eq!(cut, [false, true, false, false]);
-        assert_eq!(
-            (
-                sandbox.bytes_left().unwrap(),
-                sandbox.operations_left().unwrap()
-            ),
-            (0, 0)
-        );
     }
 }

@@ -16,6 +16,7 @@ use crate::outcome::Outcome;
 use crate::question::Question;
 use crate::state::State;
 use crate::tables::{Tables, UnknownValues};
+use crate::workload_demand::WorkloadDemand;
 
 /// Which export is being called.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -110,6 +111,8 @@ pub(crate) struct Sandbox {
     pub(crate) tables: Tables,
     /// All rows delivered so far, if the guest can call `tables.slot-plan`.
     pub(crate) slot_rows: Option<Cluster>,
+    /// The demand that `outcome.sync-demand` maintains.
+    pub(crate) demand: WorkloadDemand,
     pub(crate) unknown: UnknownValues,
     pub(crate) outcome: Outcome,
     pub(crate) state: State,
@@ -129,6 +132,7 @@ impl Sandbox {
             limits: limits.clone(),
             tables: Tables::default(),
             slot_rows: None,
+            demand: WorkloadDemand::default(),
             unknown: UnknownValues(false),
             outcome: Outcome::default(),
             state: State::default(),

@@ -2,23 +2,23 @@
 //!
 //! A turn delivers only changed rows, so the host accumulates them as the guest does. Planning thus
 //! needs no further read of the state, and recordings stay small. Only instances that import the
-//! function have such a copy. It has one entry for each of the seat's rows, and lives as long as
-//! the instance.
+//! function have such a copy. It has one entry for each of the seat's workloads and tasks and for
+//! each agent that is not ready, and lives as long as the instance.
 
 use kelson_model::task::{CheckState, TaskState};
-use kelson_scheduler_api::{Availability, SeatRows, SeatView, TaskRow, WorkloadRow};
+use kelson_scheduler_api::{Availability, SeatRows, TaskRow, WorkloadRow};
 use kelson_sdk as sdk;
 
 /// Applies the rows of a restore or a turn.
-pub(crate) fn update(cluster: &mut sdk::Cluster, rows: &SeatRows, view: &dyn SeatView) {
+pub(crate) fn update(cluster: &mut sdk::Cluster, rows: &SeatRows) {
     for row in &rows.agents {
         if let Ok(id) = u32::try_from(row.id.0) {
             cluster.put_agent_state(id, agent_state(row.state));
         }
     }
     for row in &rows.workloads {
-        let name = || view.name(row.id).unwrap_or_else(|| row.id.to_string());
-        cluster.put_workload(workload(row), name);
+        // Planning looks a name up when it needs one.
+        cluster.put_workload(workload(row), String::new);
     }
     for row in &rows.tasks {
         cluster.put_task(task(row), row.is_gone);
@@ -84,5 +84,44 @@ fn task(row: &TaskRow) -> sdk::Task {
         deadline: row.deadline.map(|time| time.0),
         exit_code: row.exit_code,
         attempts: row.attempts,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use kelson_model::id::WorkloadId;
+    use kelson_model::time::ClusterTime;
+
+    use super::*;
+
+    fn rows(id: u64, is_gone: bool) -> SeatRows {
+        let workload = WorkloadRow {
+            id: WorkloadId(id),
+            generation: 1,
+            good_generation: 0,
+            quarantined_generation: 0,
+            template_id: 1,
+            good_template_id: 0,
+            generation_since: ClusterTime(0),
+            kind: 0,
+            is_gone,
+        };
+        SeatRows {
+            workloads: vec![workload],
+            ..SeatRows::default()
+        }
+    }
+
+    #[test]
+    fn redelivered_and_deleted_workloads_do_not_accumulate() {
+        let mut cluster = sdk::Cluster::default();
+        for id in 1..100 {
+            update(&mut cluster, &rows(id, false));
+            update(&mut cluster, &rows(id, false));
+            assert_eq!(cluster.workloads().count(), 1);
+            update(&mut cluster, &rows(id, true));
+        }
+        assert_eq!(cluster.workloads().count(), 0);
+        assert_eq!(*cluster.changes(), sdk::Changes::default());
     }
 }

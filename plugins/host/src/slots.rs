@@ -75,12 +75,17 @@ impl SlotRequest {
             max_surge: amount(self.max_surge, SURGE_IS_PERCENT),
             min_healthy_time: Span(self.min_healthy),
         };
-        planner.backoff = Backoff {
+        planner.backoff = self.backoff();
+        planner
+    }
+
+    fn backoff(&self) -> Backoff {
+        Backoff {
             initial: Span(self.backoff_initial),
             factor: f64::from(self.backoff_factor) / 1000.0,
-            max: Span(self.backoff_max),
-        };
-        planner
+            // Above this, a multiplication can saturate, and `cost` would not bound the steps.
+            max: Span(self.backoff_max.min(limits::MAX_SAFE_INTEGER)),
+        }
     }
 
     /// The fuel for the slots and tasks. A restart delay takes a step for each attempt, until it
@@ -103,6 +108,7 @@ impl Sandbox {
     ) -> wasmtime::Result<SlotPlanColumns> {
         self.check_slot_request(request)?;
         self.tables.slot_tally = None;
+        let used_before = self.meter.used();
         // The lookups borrow the whole sandbox.
         let cluster = self.slot_rows.take();
         let plan = cluster.as_ref().map(|it| self.plan_from(it, request));
@@ -120,12 +126,14 @@ impl Sandbox {
             Action::Kill(reason) => *reason as u32,
             Action::Forget => FORGET,
         };
+        let wake_at = plan.wake_at.map(|at| at.min(limits::MAX_SAFE_INTEGER));
         Ok(SlotPlanColumns {
             task: plan.actions.iter().map(|(task, _)| *task).collect(),
             action: plan.actions.iter().map(action).collect(),
             slot: plan.starts.iter().map(|start| start.slot).collect(),
             agent: plan.starts.iter().filter_map(|start| start.agent).collect(),
-            wake_at: plan.wake_at.into_iter().collect(),
+            wake_at: wake_at.into_iter().collect(),
+            fuel: vec![self.meter.used() - used_before],
         })
     }
 
@@ -195,11 +203,12 @@ impl Sandbox {
             healthy: Vec::new(),
             stale: Vec::new(),
         };
-        if let (Some(cluster), Some((planned, tally))) = (&self.slot_rows, &self.tables.slot_tally)
+        let name = self.workload_name(workload)?.unwrap_or_default();
+        if let Some((planned, tally)) = &self.tables.slot_tally
             && *planned == workload
         {
             let shape = text::message(shape, limits::MESSAGE_BYTES);
-            let status = tally.status(cluster.name(workload), &shape, usize::try_from(waiting)?);
+            let status = tally.status(&name, &shape, usize::try_from(waiting)?);
             columns.health.push(status.health as u32);
             columns.rollout.push(status.rollout as u32);
             columns.reason.push(status.reason);
@@ -243,7 +252,7 @@ impl MeteredLookups<'_> {
                     if page.agent.is_empty() {
                         return Ok(agents);
                     }
-                    charge_each(sandbox, page.agent.len(), ROW_COST)?;
+                    sandbox.meter.charge_each(page.agent.len(), ROW_COST)?;
                     agents.extend(page.agent.into_iter().zip(page.suitable_flags));
                 }
             })
@@ -252,6 +261,11 @@ impl MeteredLookups<'_> {
 }
 
 impl Lookups for MeteredLookups<'_> {
+    fn name(&self, workload: u64) -> String {
+        let name = self.read(|sandbox| sandbox.workload_name(workload));
+        name.unwrap_or_default()
+    }
+
     fn suitable(&self, workload: u64, generation: u64) -> Vec<(u32, bool)> {
         let agents = self.agents(workload, generation).iter();
         agents.map(|(id, flags)| (*id, flags & 1 != 0)).collect()
@@ -280,7 +294,7 @@ impl Lookups for MeteredLookups<'_> {
                 if page.slot.is_empty() {
                     break;
                 }
-                charge_each(sandbox, page.slot.len(), ROW_COST)?;
+                sandbox.meter.charge_each(page.slot.len(), ROW_COST)?;
                 let agents = page.agent.into_iter().map(|id| (id != 0).then_some(id));
                 homes.extend(page.slot.into_iter().zip(agents));
             }
@@ -296,13 +310,30 @@ impl Lookups for MeteredLookups<'_> {
         self.read(|sandbox| {
             let text = sandbox.workload_spec(workload, generation)?;
             let text = text.unwrap_or_default();
-            charge_each(sandbox, text.len(), SPEC_BYTE_COST)?;
+            sandbox.meter.charge_each(text.len(), SPEC_BYTE_COST)?;
             Ok(serde_json::from_str(&text).ok())
         })
     }
 }
 
-fn charge_each(sandbox: &mut Sandbox, items: usize, cost: u64) -> Result<(), ApiViolation> {
-    let items = u64::try_from(items).unwrap_or(u64::MAX);
-    sandbox.meter.charge_units(items.saturating_mul(cost))
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_huge_restart_delay_reaches_its_maximum_within_the_charged_steps() {
+        let request = SlotRequest {
+            workload: 1,
+            count: 0,
+            options: 0,
+            max_unavailable: 0,
+            max_surge: 0,
+            min_healthy: 0,
+            backoff_initial: 1 << 60,
+            backoff_factor: 2000,
+            backoff_max: u64::MAX,
+        };
+        let backoff = request.backoff();
+        assert_eq!(backoff.pause(64), backoff.max.0);
+    }
 }

@@ -152,8 +152,8 @@ functions! {
         kill(_, _, _) forget(_, _) set_status(_, _, _, _, _, _, _) set_good_generation(_, _, _)
         quarantine(_, _, _, _) reply(_, _, _) send(_, _, _) demand(_, _, _, _, _, _, _)
         change_demand(_, _, _, _, _, _, _) demand_agent(_, _) demand_choices(_, _)
-        demand_together(_, _, _) demand_sparing(_) bytes_left() operations_left() prices()
-        wake_at(_) wake_at_wall(_) note(_, _)
+        demand_together(_, _, _) demand_sparing(_) add_demand(_, _, _, _, _, _, _, _, _, _)
+        sync_demand(_) bytes_left() operations_left() prices() wake_at(_) wake_at_wall(_) note(_, _)
     }
     state { get(_) set(_, _, _) delete(_, _) bytes_left() list(_, _) }
     clock { now() wall() seed() turn_no() }

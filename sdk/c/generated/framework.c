@@ -130,6 +130,12 @@ extern void __wasm_import_kelson_scheduler_outcome_demand_together(uint8_t *, si
 __attribute__((__import_module__("kelson:scheduler/outcome@0.1.2"), __import_name__("demand-sparing")))
 extern void __wasm_import_kelson_scheduler_outcome_demand_sparing(uint8_t *, size_t);
 
+__attribute__((__import_module__("kelson:scheduler/outcome@0.1.2"), __import_name__("add-demand")))
+extern void __wasm_import_kelson_scheduler_outcome_add_demand(int64_t, int64_t, int32_t, uint8_t *, size_t, uint8_t *, size_t, int32_t, int32_t, int32_t, int32_t, int64_t);
+
+__attribute__((__import_module__("kelson:scheduler/outcome@0.1.2"), __import_name__("sync-demand")))
+extern void __wasm_import_kelson_scheduler_outcome_sync_demand(uint8_t *, size_t);
+
 __attribute__((__import_module__("kelson:scheduler/outcome@0.1.2"), __import_name__("bytes-left")))
 extern int64_t __wasm_import_kelson_scheduler_outcome_bytes_left(void);
 
@@ -406,6 +412,7 @@ void kelson_scheduler_tables_slot_plan_columns_free(kelson_scheduler_tables_slot
   framework_list_u32_free(&ptr->slot);
   framework_list_u32_free(&ptr->agent);
   framework_list_u64_free(&ptr->wake_at);
+  framework_list_u64_free(&ptr->fuel);
 }
 
 void kelson_scheduler_tables_slot_status_columns_free(kelson_scheduler_tables_slot_status_columns_t *ptr) {
@@ -750,7 +757,7 @@ void kelson_scheduler_tables_suitable_agents(uint64_t workload, uint64_t generat
 
 void kelson_scheduler_tables_slot_plan(uint64_t workload, uint32_t count, uint32_t options, uint32_t max_unavailable, uint32_t max_surge, uint64_t min_healthy, uint64_t backoff_initial, uint32_t backoff_factor, uint64_t backoff_max, kelson_scheduler_tables_slot_plan_columns_t *ret) {
   __attribute__((__aligned__(sizeof(void*))))
-  uint8_t ret_area[(10*sizeof(void*))];
+  uint8_t ret_area[(12*sizeof(void*))];
   uint8_t *ptr = (uint8_t *) &ret_area;
   __wasm_import_kelson_scheduler_tables_slot_plan((int64_t) (workload), (int32_t) (count), (int32_t) (options), (int32_t) (max_unavailable), (int32_t) (max_surge), (int64_t) (min_healthy), (int64_t) (backoff_initial), (int32_t) (backoff_factor), (int64_t) (backoff_max), ptr);
   *ret = (kelson_scheduler_tables_slot_plan_columns_t) {
@@ -759,6 +766,7 @@ void kelson_scheduler_tables_slot_plan(uint64_t workload, uint32_t count, uint32
     (framework_list_u32_t) (framework_list_u32_t) { (uint32_t*)(*((uint8_t **) (ptr + (4*sizeof(void*))))), (*((size_t*) (ptr + (5*sizeof(void*))))) },
     (framework_list_u32_t) (framework_list_u32_t) { (uint32_t*)(*((uint8_t **) (ptr + (6*sizeof(void*))))), (*((size_t*) (ptr + (7*sizeof(void*))))) },
     (framework_list_u64_t) (framework_list_u64_t) { (uint64_t*)(*((uint8_t **) (ptr + (8*sizeof(void*))))), (*((size_t*) (ptr + (9*sizeof(void*))))) },
+    (framework_list_u64_t) (framework_list_u64_t) { (uint64_t*)(*((uint8_t **) (ptr + (10*sizeof(void*))))), (*((size_t*) (ptr + (11*sizeof(void*))))) },
   };
 }
 
@@ -954,6 +962,14 @@ void kelson_scheduler_outcome_demand_together(framework_list_u64_t *key, framewo
 
 void kelson_scheduler_outcome_demand_sparing(framework_list_u64_t *key) {
   __wasm_import_kelson_scheduler_outcome_demand_sparing((uint8_t *) (*key).ptr, (*key).len);
+}
+
+void kelson_scheduler_outcome_add_demand(uint64_t workload, uint64_t generation, uint32_t tag, framework_list_u32_t *agent, framework_list_u32_t *count, uint32_t options, int32_t priority, uint32_t choices, uint32_t min, uint64_t until) {
+  __wasm_import_kelson_scheduler_outcome_add_demand((int64_t) (workload), (int64_t) (generation), (int32_t) (tag), (uint8_t *) (*agent).ptr, (*agent).len, (uint8_t *) (*count).ptr, (*count).len, (int32_t) (options), priority, (int32_t) (choices), (int32_t) (min), (int64_t) (until));
+}
+
+void kelson_scheduler_outcome_sync_demand(framework_list_u64_t *workload) {
+  __wasm_import_kelson_scheduler_outcome_sync_demand((uint8_t *) (*workload).ptr, (*workload).len);
 }
 
 uint64_t kelson_scheduler_outcome_bytes_left(void) {

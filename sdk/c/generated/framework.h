@@ -242,8 +242,8 @@ typedef struct kelson_scheduler_tables_message_columns_t {
   framework_list_string_t   body;
 } kelson_scheduler_tables_message_columns_t;
 
-// The next steps for a workload's slots. Unlike in other records, its columns form three
-// tables: `task` and `action`, `slot` and `agent`, and `wake-at`.
+// The next steps for a workload's slots. Unlike in other records, its columns form separate
+// tables: `task` and `action`, `slot` and `agent`, `wake-at`, and `fuel`.
 typedef struct kelson_scheduler_tables_slot_plan_columns_t {
   // The tasks to stop or forget, in order.
   framework_list_u64_t   task;
@@ -255,6 +255,9 @@ typedef struct kelson_scheduler_tables_slot_plan_columns_t {
   framework_list_u32_t   agent;
   // The cluster time in ms at which to plan again. Empty if only a changed row requires it.
   framework_list_u64_t   wake_at;
+  // The fuel that planning was charged, in one row. It can grow with the number of agents,
+  // so count it when deciding how many workloads fit in a turn.
+  framework_list_u64_t   fuel;
 } kelson_scheduler_tables_slot_plan_columns_t;
 
 // The status of a workload's slots, in one row. Its first four columns are arguments of
@@ -537,6 +540,28 @@ extern void kelson_scheduler_outcome_demand_together(framework_list_u64_t *key, 
 // key. Their tasks wait for free capacity and preempt no other task, regardless of priority.
 // The next call must include all these keys.
 extern void kelson_scheduler_outcome_demand_sparing(framework_list_u64_t *key);
+// Adds rows for the next `sync-demand` call: `count` tasks of a workload's first template on
+// each `agent`, or on any agent for 0. A row is identified by its workload, generation, agent
+// and `tag`, a number from 0 to 7. If it is added again, the counts are summed and the
+// first settings apply.
+// 
+// `options` has these bits: 1 pack instead of spread; 2 as `demand-sparing`. `priority` is as
+// in `demand`, and `choices` is the `most` of `demand-choices`. A `min` above 0 makes each row
+// a gang, as in `demand-together`.
+// 
+// The host chooses the keys. In `tables.offers`, a key modulo 8 is the row's tag, and a
+// key of 2^52 or more belongs to a row with an agent. Holding more than one row per 512 bytes
+// of the instance's memory limit is an API violation.
+extern void kelson_scheduler_outcome_add_demand(uint64_t workload, uint64_t generation, uint32_t tag, framework_list_u32_t *agent, framework_list_u32_t *count, uint32_t options, int32_t priority, uint32_t choices, uint32_t min, uint64_t until);
+// Replaces the demand of these workloads with the rows from `add-demand`, and keeps that of
+// the others. It must list each workload for which rows were added. An instance's first call
+// also withdraws all earlier demand of the seat.
+// 
+// The host submits what differs from the kernel's copy, withdrawals first, as far as the
+// turn's budget allows, and requests another turn for the rest. Call it in every turn, after
+// all operations and state writes. Do not combine it with `demand` or `change-demand`, whose
+// changes it does not see. Each added, withdrawn or unsubmitted row costs 300 units of fuel.
+extern void kelson_scheduler_outcome_sync_demand(framework_list_u64_t *workload);
 // Returns the number of bytes left in this turn's budget.
 extern uint64_t kelson_scheduler_outcome_bytes_left(void);
 // Returns the number of operations left in this turn's budget. State writes are counted

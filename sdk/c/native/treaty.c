@@ -21,6 +21,10 @@ static const char *of_number(uint64_t number) {
     return kelson_format("%" PRIu64, number);
 }
 
+static const char *of_signed(int32_t number) {
+    return kelson_format("%" PRId32, number);
+}
+
 static const char *of_string(const string *text) {
     return kelson_quote(kelson_format("%.*s", (int)text->len, KL_TEXT(*text)));
 }
@@ -45,7 +49,7 @@ WRITER(strings, "%s", of_string(&list->ptr[row]))
 #define JSON(value)                                                                                \
     _Generic(value, uint32_t: of_number, uint64_t: of_number, string *: of_string,                 \
              result *: of_result, bytes *: of_bytes, s32s *: of_s32s, u32s *: of_u32s,             \
-             u64s *: of_u64s, strings *: of_strings)(value)
+             u64s *: of_u64s, strings *: of_strings, int32_t: of_signed)(value)
 
 // ---- From JSON ----------------------------------------------------------------------------------
 //
@@ -247,6 +251,7 @@ void kelson_scheduler_tables_slot_plan(uint64_t workload, uint32_t count, uint32
                             JSON(max_unavailable), JSON(max_surge), JSON(min_healthy),
                             JSON(backoff_initial), JSON(backoff_factor), JSON(backoff_max));
     COLUMN(task), COLUMN(action), COLUMN(slot), COLUMN(agent), COLUMN(wake_at);
+    COLUMN(fuel);
 }
 
 void kelson_scheduler_tables_slot_status(uint64_t workload, uint32_t waiting, string *shape,
@@ -368,6 +373,18 @@ void kelson_scheduler_outcome_demand_together(u64s *key, u32s *min, u64s *until)
 
 void kelson_scheduler_outcome_demand_sparing(u64s *key) {
     CALL("outcome.demand-sparing", JSON(key));
+}
+
+void kelson_scheduler_outcome_add_demand(uint64_t workload, uint64_t generation, uint32_t tag,
+                                         u32s *agent, u32s *count, uint32_t options,
+                                         int32_t priority, uint32_t choices, uint32_t min,
+                                         uint64_t until) {
+    CALL("outcome.add-demand", JSON(workload), JSON(generation), JSON(tag), JSON(agent),
+         JSON(count), JSON(options), JSON(priority), JSON(choices), JSON(min), JSON(until));
+}
+
+void kelson_scheduler_outcome_sync_demand(u64s *workload) {
+    CALL("outcome.sync-demand", JSON(workload));
 }
 
 uint64_t kelson_scheduler_outcome_bytes_left(void) {

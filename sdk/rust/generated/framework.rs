@@ -419,8 +419,8 @@ pub mod kelson {
                         .finish()
                 }
             }
-            /// The next steps for a workload's slots. Unlike in other records, its columns form three
-            /// tables: `task` and `action`, `slot` and `agent`, and `wake-at`.
+            /// The next steps for a workload's slots. Unlike in other records, its columns form separate
+            /// tables: `task` and `action`, `slot` and `agent`, `wake-at`, and `fuel`.
             #[derive(Clone, serde::Deserialize)]
             pub struct SlotPlanColumns {
                 /// The tasks to stop or forget, in order.
@@ -433,6 +433,9 @@ pub mod kelson {
                 pub agent: _rt::Vec<u32>,
                 /// The cluster time in ms at which to plan again. Empty if only a changed row requires it.
                 pub wake_at: _rt::Vec<u64>,
+                /// The fuel that planning was charged, in one row. It can grow with the number of agents,
+                /// so count it when deciding how many workloads fit in a turn.
+                pub fuel: _rt::Vec<u64>,
             }
             impl ::core::fmt::Debug for SlotPlanColumns {
                 fn fmt(
@@ -445,6 +448,7 @@ pub mod kelson {
                         .field("slot", &self.slot)
                         .field("agent", &self.agent)
                         .field("wake-at", &self.wake_at)
+                        .field("fuel", &self.fuel)
                         .finish()
                 }
             }
@@ -1738,10 +1742,10 @@ pub mod kelson {
                     struct RetArea(
                         [::core::mem::MaybeUninit<
                             u8,
-                        >; 10 * ::core::mem::size_of::<*const u8>()],
+                        >; 12 * ::core::mem::size_of::<*const u8>()],
                     );
                     let mut ret_area = RetArea(
-                        [::core::mem::MaybeUninit::uninit(); 10
+                        [::core::mem::MaybeUninit::uninit(); 12
                             * ::core::mem::size_of::<*const u8>()],
                     );
                     let ptr0 = ret_area.0.as_mut_ptr().cast::<u8>();
@@ -1822,7 +1826,14 @@ pub mod kelson {
                         .add(9 * ::core::mem::size_of::<*const u8>())
                         .cast::<usize>();
                     let len16 = l15;
-                    let result17 = SlotPlanColumns {
+                    let l17 = *ptr0
+                        .add(10 * ::core::mem::size_of::<*const u8>())
+                        .cast::<*mut u8>();
+                    let l18 = *ptr0
+                        .add(11 * ::core::mem::size_of::<*const u8>())
+                        .cast::<usize>();
+                    let len19 = l18;
+                    let result20 = SlotPlanColumns {
                         task: <_ as From<
                             _rt::Vec<_>,
                         >>::from(_rt::Vec::from_raw_parts(l2.cast(), len4, len4)),
@@ -1838,8 +1849,11 @@ pub mod kelson {
                         wake_at: <_ as From<
                             _rt::Vec<_>,
                         >>::from(_rt::Vec::from_raw_parts(l14.cast(), len16, len16)),
+                        fuel: <_ as From<
+                            _rt::Vec<_>,
+                        >>::from(_rt::Vec::from_raw_parts(l17.cast(), len19, len19)),
                     };
-                    result17
+                    result20
                 }
             }
             #[allow(unused_unsafe, clippy::all)]
@@ -3498,6 +3512,119 @@ pub mod kelson {
                 }
             }
             #[allow(unused_unsafe, clippy::all)]
+            /// Adds rows for the next `sync-demand` call: `count` tasks of a workload's first template on
+            /// each `agent`, or on any agent for 0. A row is identified by its workload, generation, agent
+            /// and `tag`, a number from 0 to 7. If it is added again, the counts are summed and the
+            /// first settings apply.
+            ///
+            /// `options` has these bits: 1 pack instead of spread; 2 as `demand-sparing`. `priority` is as
+            /// in `demand`, and `choices` is the `most` of `demand-choices`. A `min` above 0 makes each row
+            /// a gang, as in `demand-together`.
+            ///
+            /// The host chooses the keys. In `tables.offers`, a key modulo 8 is the row's tag, and a
+            /// key of 2^52 or more belongs to a row with an agent. Holding more than one row per 512 bytes
+            /// of the instance's memory limit is an API violation.
+            #[allow(async_fn_in_trait)]
+            pub fn add_demand(
+                workload: u64,
+                generation: u64,
+                tag: u32,
+                agent: &[u32],
+                count: &[u32],
+                options: u32,
+                priority: i32,
+                choices: u32,
+                min: u32,
+                until: u64,
+            ) -> () {
+                unsafe {
+                    let vec0 = agent;
+                    let ptr0 = vec0.as_ptr().cast::<u8>();
+                    let len0 = vec0.len();
+                    let vec1 = count;
+                    let ptr1 = vec1.as_ptr().cast::<u8>();
+                    let len1 = vec1.len();
+                    #[cfg(target_arch = "wasm32")]
+                    #[link(wasm_import_module = "kelson:scheduler/outcome@0.1.2")]
+                    unsafe extern "C" {
+                        #[link_name = "add-demand"]
+                        fn wit_import2(
+                            _: i64,
+                            _: i64,
+                            _: i32,
+                            _: *mut u8,
+                            _: usize,
+                            _: *mut u8,
+                            _: usize,
+                            _: i32,
+                            _: i32,
+                            _: i32,
+                            _: i32,
+                            _: i64,
+                        );
+                    }
+                    #[cfg(not(target_arch = "wasm32"))]
+                    unsafe extern "C" fn wit_import2(
+                        _: i64,
+                        _: i64,
+                        _: i32,
+                        _: *mut u8,
+                        _: usize,
+                        _: *mut u8,
+                        _: usize,
+                        _: i32,
+                        _: i32,
+                        _: i32,
+                        _: i32,
+                        _: i64,
+                    ) {
+                        unreachable!()
+                    }
+                    wit_import2(
+                        _rt::as_i64(&workload),
+                        _rt::as_i64(&generation),
+                        _rt::as_i32(&tag),
+                        ptr0.cast_mut(),
+                        len0,
+                        ptr1.cast_mut(),
+                        len1,
+                        _rt::as_i32(&options),
+                        _rt::as_i32(&priority),
+                        _rt::as_i32(&choices),
+                        _rt::as_i32(&min),
+                        _rt::as_i64(&until),
+                    );
+                }
+            }
+            #[allow(unused_unsafe, clippy::all)]
+            /// Replaces the demand of these workloads with the rows from `add-demand`, and keeps that of
+            /// the others. It must list each workload for which rows were added. An instance's first call
+            /// also withdraws all earlier demand of the seat.
+            ///
+            /// The host submits what differs from the kernel's copy, withdrawals first, as far as the
+            /// turn's budget allows, and requests another turn for the rest. Call it in every turn, after
+            /// all operations and state writes. Do not combine it with `demand` or `change-demand`, whose
+            /// changes it does not see. Each added, withdrawn or unsubmitted row costs 300 units of fuel.
+            #[allow(async_fn_in_trait)]
+            pub fn sync_demand(workload: &[u64]) -> () {
+                unsafe {
+                    let vec0 = workload;
+                    let ptr0 = vec0.as_ptr().cast::<u8>();
+                    let len0 = vec0.len();
+                    #[cfg(target_arch = "wasm32")]
+                    #[link(wasm_import_module = "kelson:scheduler/outcome@0.1.2")]
+                    unsafe extern "C" {
+                        #[link_name = "sync-demand"]
+                        fn wit_import1(_: *mut u8, _: usize);
+                    }
+                    #[cfg(not(target_arch = "wasm32"))]
+                    unsafe extern "C" fn wit_import1(_: *mut u8, _: usize) {
+                        unreachable!()
+                    }
+                    wit_import1(ptr0.cast_mut(), len0);
+                }
+            }
+            #[allow(unused_unsafe, clippy::all)]
             /// Returns the number of bytes left in this turn's budget.
             #[allow(async_fn_in_trait)]
             pub fn bytes_left() -> u64 {
@@ -4544,9 +4671,9 @@ macro_rules! __export_framework_impl {
         (link_section =
         "component-type:wit-bindgen:0.61.1:kelson:scheduler@0.1.2:framework:imports and exports")]
         #[doc(hidden)] #[allow(clippy::octal_escapes)] pub static
-        __WIT_BINDGEN_COMPONENT_TYPE : [u8; 3636] = *
+        __WIT_BINDGEN_COMPONENT_TYPE : [u8; 3774] = *
         b"\
-\0asm\x0d\0\x01\0\0\x19\x16wit-component-encoding\x04\0\x07\xb4\x1b\x01A\x02\x01\
+\0asm\x0d\0\x01\0\0\x19\x16wit-component-encoding\x04\0\x07\xbe\x1c\x01A\x02\x01\
 A\x0e\x01BZ\x01pw\x01py\x01r\x09\x02id\0\x0ageneration\0\x0fgood-generation\0\x16\
 quarantined-generation\0\x0btemplate-id\0\x10good-template-id\0\x10generation-si\
 nce\0\x04kind\x01\x0eworkload-flags\x01\x04\0\x10workload-columns\x03\0\x02\x01p\
@@ -4566,64 +4693,67 @@ int-columns\x03\0\x16\x01r\x03\x05group\x01\x07subject\0\x06reason\x15\x04\0\x0f
 refusal-columns\x03\0\x18\x01r\x03\x09operation\x01\x04code\x01\x04slot\x01\x04\0\
 \x16refusal-detail-columns\x03\0\x1a\x01r\x04\x04call\0\x0acall-since\0\x04verb\x15\
 \x06caller\x15\x04\0\x0ccall-columns\x03\0\x1c\x01r\x03\x04task\0\x07message\0\x04\
-body\x15\x04\0\x0fmessage-columns\x03\0\x1e\x01r\x05\x04task\0\x06action\x01\x04\
-slot\x01\x05agent\x01\x07wake-at\0\x04\0\x11slot-plan-columns\x03\0\x20\x01r\x06\
-\x06health\x01\x07rollout\x01\x06reason\x15\x07message\x15\x07healthy\x01\x05sta\
-le\x01\x04\0\x13slot-status-columns\x03\0\"\x01@\x01\x04pagey\0\x03\x04\0\x09wor\
-kloads\x01$\x01ks\x01@\x02\x08workloadw\x0agenerationw\0%\x04\0\x0dworkload-spec\
-\x01&\x01@\x01\x08workloadw\0%\x04\0\x0dworkload-name\x01'\x01@\x01\x04pagey\0\x06\
-\x04\0\x05tasks\x01(\x01@\x01\x04pagey\0\0\x04\0\x0etask-deadlines\x01)\x01@\x01\
-\x04taskw\0%\x04\0\x08task-end\x01*\x01@\x01\x04task\0\0\x17\x04\0\x0etask-endpo\
-ints\x01+\x01@\x01\x04pagey\0\x08\x04\0\x06agents\x01,\x01o\x02ss\x01p-\x01k.\x01\
-@\x01\x05agenty\0/\x04\0\x10agent-attributes\x010\x01@\0\0\x15\x04\0\x0eresource\
--names\x011\x01@\x02\x04pagey\x05placey\0\x0a\x04\0\x0eagent-resource\x012\x01@\x02\
-\x05agent\x01\x04names\0\x0c\x04\0\x0dagent-devices\x013\x01@\x02\x05agent\x01\x04\
-names\0\x15\x04\0\x10agent-device-ids\x014\x01@\x04\x08workloadw\x0agenerationw\x08\
-templatey\x04pagey\0\x0e\x04\0\x07volumes\x015\x01@\x04\x08workloadw\x0agenerati\
-onw\x08templatey\x05aftery\0\x10\x04\0\x0fsuitable-agents\x016\x01@\x09\x08workl\
-oadw\x05county\x07optionsy\x0fmax-unavailabley\x09max-surgey\x0bmin-healthyw\x0f\
-backoff-initialw\x0ebackoff-factory\x0bbackoff-maxw\0!\x04\0\x09slot-plan\x017\x01\
-@\x03\x08workloadw\x07waitingy\x05shapes\0#\x04\0\x0bslot-status\x018\x01@\x01\x04\
-pagey\0\x12\x04\0\x06offers\x019\x01@\x01\x04pagey\0\x14\x04\0\x0doffer-demands\x01\
-:\x01@\x01\x04pagey\0\x19\x04\0\x08refusals\x01;\x01@\x01\x04pagey\0\x1b\x04\0\x0f\
-refusal-details\x01<\x01@\x01\x04pagey\0\x1d\x04\0\x05calls\x01=\x01@\x01\x04cal\
-lw\0%\x04\0\x0ecall-arguments\x01>\x01@\x01\x04pagey\0\x1f\x04\0\x08messages\x01\
-?\x01@\0\0s\x04\0\x06config\x01@\x03\0\x1dkelson:scheduler/tables@0.1.2\x05\0\x01\
-B/\x01py\x01pw\x01@\x06\x05group\0\x08workload\x01\x0ageneration\x01\x08template\
-\0\x04slot\0\x05offer\0\x01\0\x04\0\x06launch\x01\x02\x01ps\x01@\x03\x03row\0\x04\
-name\x03\x05value\x03\x01\0\x04\0\x12launch-environment\x01\x04\x01@\x03\x03row\0\
-\x04name\x03\x06amount\x01\x01\0\x04\0\x10launch-resources\x01\x05\x01@\x03\x05g\
-roup\0\x04task\x01\x06reason\0\x01\0\x04\0\x04kill\x01\x06\x01@\x02\x05group\0\x04\
-task\x01\x01\0\x04\0\x06forget\x01\x07\x01@\x07\x05groupy\x08workloadw\x0agenera\
-tionw\x06healthy\x07rollouty\x06reasons\x07messages\x01\0\x04\0\x0aset-status\x01\
-\x08\x01@\x03\x05groupy\x08workloadw\x0agenerationw\x01\0\x04\0\x13set-good-gene\
-ration\x01\x09\x01@\x04\x05groupy\x08workloadw\x0agenerationw\x06reasons\x01\0\x04\
-\0\x0aquarantine\x01\x0a\x01j\x01s\x01s\x01@\x03\x05groupy\x04callw\x06answer\x0b\
-\x01\0\x04\0\x05reply\x01\x0c\x01@\x03\x05groupy\x04taskw\x04bodys\x01\0\x04\0\x04\
-send\x01\x0d\x01pz\x01@\x07\x03key\x01\x08workload\x01\x0ageneration\x01\x08temp\
-late\0\x05count\0\x09placement\0\x08priority\x0e\x01\0\x04\0\x06demand\x01\x0f\x04\
-\0\x0dchange-demand\x01\x0f\x01@\x02\x03key\x01\x05agent\0\x01\0\x04\0\x0cdemand\
--agent\x01\x10\x01@\x02\x03key\x01\x04most\0\x01\0\x04\0\x0edemand-choices\x01\x11\
-\x01@\x03\x03key\x01\x03min\0\x05until\x01\x01\0\x04\0\x0fdemand-together\x01\x12\
-\x01@\x01\x03key\x01\x01\0\x04\0\x0edemand-sparing\x01\x13\x01@\0\0w\x04\0\x0aby\
-tes-left\x01\x14\x01@\0\0y\x04\0\x0foperations-left\x01\x15\x01@\0\0\0\x04\0\x06\
-prices\x01\x16\x01@\x01\x02atw\x01\0\x04\0\x07wake-at\x01\x17\x04\0\x0cwake-at-w\
-all\x01\x17\x01@\x02\x08workloadw\x04texts\x01\0\x04\0\x04note\x01\x18\x03\0\x1e\
-kelson:scheduler/outcome@0.1.2\x05\x01\x01B\x0d\x01p}\x01k\0\x01@\x01\x03keys\0\x01\
-\x04\0\x03get\x01\x02\x01@\x03\x05groupy\x03keys\x05value\0\x01\0\x04\0\x03set\x01\
-\x03\x01@\x02\x05groupy\x03keys\x01\0\x04\0\x06delete\x01\x04\x01@\0\0w\x04\0\x0a\
-bytes-left\x01\x05\x01ps\x01@\x02\x06prefixs\x05afters\0\x06\x04\0\x04list\x01\x07\
-\x03\0\x1ckelson:scheduler/state@0.1.2\x05\x02\x01B\x05\x01@\0\0w\x04\0\x03now\x01\
-\0\x04\0\x04wall\x01\0\x04\0\x04seed\x01\0\x04\0\x07turn-no\x01\0\x03\0\x1ckelso\
-n:scheduler/clock@0.1.2\x05\x03\x01B\x04\x01o\x02sw\x01p\0\x01@\0\0\x01\x04\0\x03\
-all\x01\x02\x03\0\x1dkelson:scheduler/limits@0.1.2\x05\x04\x01B\x02\x01@\x02\x05\
-levely\x04lines\x01\0\x04\0\x05write\x01\0\x03\0\x1akelson:scheduler/log@0.1.2\x05\
-\x05\x01B\x08\x01j\x01s\x01s\x01@\x02\x08questions\x09argumentss\0\0\x04\0\x03as\
-k\x01\x01\x01j\0\x01s\x01@\0\0\x02\x04\0\x07restore\x01\x03\x01@\x03\x03noww\x04\
-seedw\x07turn-now\0\x02\x04\0\x04turn\x01\x04\x04\0\x20kelson:scheduler/schedule\
-r@0.1.2\x05\x06\x04\0\x20kelson:scheduler/framework@0.1.2\x04\0\x0b\x0f\x01\0\x09\
-framework\x03\0\0\0G\x09producers\x01\x0cprocessed-by\x02\x0dwit-component\x070.\
-258.3\x10wit-bindgen-rust\x060.61.1";
+body\x15\x04\0\x0fmessage-columns\x03\0\x1e\x01r\x06\x04task\0\x06action\x01\x04\
+slot\x01\x05agent\x01\x07wake-at\0\x04fuel\0\x04\0\x11slot-plan-columns\x03\0\x20\
+\x01r\x06\x06health\x01\x07rollout\x01\x06reason\x15\x07message\x15\x07healthy\x01\
+\x05stale\x01\x04\0\x13slot-status-columns\x03\0\"\x01@\x01\x04pagey\0\x03\x04\0\
+\x09workloads\x01$\x01ks\x01@\x02\x08workloadw\x0agenerationw\0%\x04\0\x0dworklo\
+ad-spec\x01&\x01@\x01\x08workloadw\0%\x04\0\x0dworkload-name\x01'\x01@\x01\x04pa\
+gey\0\x06\x04\0\x05tasks\x01(\x01@\x01\x04pagey\0\0\x04\0\x0etask-deadlines\x01)\
+\x01@\x01\x04taskw\0%\x04\0\x08task-end\x01*\x01@\x01\x04task\0\0\x17\x04\0\x0et\
+ask-endpoints\x01+\x01@\x01\x04pagey\0\x08\x04\0\x06agents\x01,\x01o\x02ss\x01p-\
+\x01k.\x01@\x01\x05agenty\0/\x04\0\x10agent-attributes\x010\x01@\0\0\x15\x04\0\x0e\
+resource-names\x011\x01@\x02\x04pagey\x05placey\0\x0a\x04\0\x0eagent-resource\x01\
+2\x01@\x02\x05agent\x01\x04names\0\x0c\x04\0\x0dagent-devices\x013\x01@\x02\x05a\
+gent\x01\x04names\0\x15\x04\0\x10agent-device-ids\x014\x01@\x04\x08workloadw\x0a\
+generationw\x08templatey\x04pagey\0\x0e\x04\0\x07volumes\x015\x01@\x04\x08worklo\
+adw\x0agenerationw\x08templatey\x05aftery\0\x10\x04\0\x0fsuitable-agents\x016\x01\
+@\x09\x08workloadw\x05county\x07optionsy\x0fmax-unavailabley\x09max-surgey\x0bmi\
+n-healthyw\x0fbackoff-initialw\x0ebackoff-factory\x0bbackoff-maxw\0!\x04\0\x09sl\
+ot-plan\x017\x01@\x03\x08workloadw\x07waitingy\x05shapes\0#\x04\0\x0bslot-status\
+\x018\x01@\x01\x04pagey\0\x12\x04\0\x06offers\x019\x01@\x01\x04pagey\0\x14\x04\0\
+\x0doffer-demands\x01:\x01@\x01\x04pagey\0\x19\x04\0\x08refusals\x01;\x01@\x01\x04\
+pagey\0\x1b\x04\0\x0frefusal-details\x01<\x01@\x01\x04pagey\0\x1d\x04\0\x05calls\
+\x01=\x01@\x01\x04callw\0%\x04\0\x0ecall-arguments\x01>\x01@\x01\x04pagey\0\x1f\x04\
+\0\x08messages\x01?\x01@\0\0s\x04\0\x06config\x01@\x03\0\x1dkelson:scheduler/tab\
+les@0.1.2\x05\0\x01B3\x01py\x01pw\x01@\x06\x05group\0\x08workload\x01\x0agenerat\
+ion\x01\x08template\0\x04slot\0\x05offer\0\x01\0\x04\0\x06launch\x01\x02\x01ps\x01\
+@\x03\x03row\0\x04name\x03\x05value\x03\x01\0\x04\0\x12launch-environment\x01\x04\
+\x01@\x03\x03row\0\x04name\x03\x06amount\x01\x01\0\x04\0\x10launch-resources\x01\
+\x05\x01@\x03\x05group\0\x04task\x01\x06reason\0\x01\0\x04\0\x04kill\x01\x06\x01\
+@\x02\x05group\0\x04task\x01\x01\0\x04\0\x06forget\x01\x07\x01@\x07\x05groupy\x08\
+workloadw\x0agenerationw\x06healthy\x07rollouty\x06reasons\x07messages\x01\0\x04\
+\0\x0aset-status\x01\x08\x01@\x03\x05groupy\x08workloadw\x0agenerationw\x01\0\x04\
+\0\x13set-good-generation\x01\x09\x01@\x04\x05groupy\x08workloadw\x0agenerationw\
+\x06reasons\x01\0\x04\0\x0aquarantine\x01\x0a\x01j\x01s\x01s\x01@\x03\x05groupy\x04\
+callw\x06answer\x0b\x01\0\x04\0\x05reply\x01\x0c\x01@\x03\x05groupy\x04taskw\x04\
+bodys\x01\0\x04\0\x04send\x01\x0d\x01pz\x01@\x07\x03key\x01\x08workload\x01\x0ag\
+eneration\x01\x08template\0\x05count\0\x09placement\0\x08priority\x0e\x01\0\x04\0\
+\x06demand\x01\x0f\x04\0\x0dchange-demand\x01\x0f\x01@\x02\x03key\x01\x05agent\0\
+\x01\0\x04\0\x0cdemand-agent\x01\x10\x01@\x02\x03key\x01\x04most\0\x01\0\x04\0\x0e\
+demand-choices\x01\x11\x01@\x03\x03key\x01\x03min\0\x05until\x01\x01\0\x04\0\x0f\
+demand-together\x01\x12\x01@\x01\x03key\x01\x01\0\x04\0\x0edemand-sparing\x01\x13\
+\x01@\x0a\x08workloadw\x0agenerationw\x03tagy\x05agent\0\x05count\0\x07optionsy\x08\
+priorityz\x07choicesy\x03miny\x05untilw\x01\0\x04\0\x0aadd-demand\x01\x14\x01@\x01\
+\x08workload\x01\x01\0\x04\0\x0bsync-demand\x01\x15\x01@\0\0w\x04\0\x0abytes-lef\
+t\x01\x16\x01@\0\0y\x04\0\x0foperations-left\x01\x17\x01@\0\0\0\x04\0\x06prices\x01\
+\x18\x01@\x01\x02atw\x01\0\x04\0\x07wake-at\x01\x19\x04\0\x0cwake-at-wall\x01\x19\
+\x01@\x02\x08workloadw\x04texts\x01\0\x04\0\x04note\x01\x1a\x03\0\x1ekelson:sche\
+duler/outcome@0.1.2\x05\x01\x01B\x0d\x01p}\x01k\0\x01@\x01\x03keys\0\x01\x04\0\x03\
+get\x01\x02\x01@\x03\x05groupy\x03keys\x05value\0\x01\0\x04\0\x03set\x01\x03\x01\
+@\x02\x05groupy\x03keys\x01\0\x04\0\x06delete\x01\x04\x01@\0\0w\x04\0\x0abytes-l\
+eft\x01\x05\x01ps\x01@\x02\x06prefixs\x05afters\0\x06\x04\0\x04list\x01\x07\x03\0\
+\x1ckelson:scheduler/state@0.1.2\x05\x02\x01B\x05\x01@\0\0w\x04\0\x03now\x01\0\x04\
+\0\x04wall\x01\0\x04\0\x04seed\x01\0\x04\0\x07turn-no\x01\0\x03\0\x1ckelson:sche\
+duler/clock@0.1.2\x05\x03\x01B\x04\x01o\x02sw\x01p\0\x01@\0\0\x01\x04\0\x03all\x01\
+\x02\x03\0\x1dkelson:scheduler/limits@0.1.2\x05\x04\x01B\x02\x01@\x02\x05levely\x04\
+lines\x01\0\x04\0\x05write\x01\0\x03\0\x1akelson:scheduler/log@0.1.2\x05\x05\x01\
+B\x08\x01j\x01s\x01s\x01@\x02\x08questions\x09argumentss\0\0\x04\0\x03ask\x01\x01\
+\x01j\0\x01s\x01@\0\0\x02\x04\0\x07restore\x01\x03\x01@\x03\x03noww\x04seedw\x07\
+turn-now\0\x02\x04\0\x04turn\x01\x04\x04\0\x20kelson:scheduler/scheduler@0.1.2\x05\
+\x06\x04\0\x20kelson:scheduler/framework@0.1.2\x04\0\x0b\x0f\x01\0\x09framework\x03\
+\0\0\0G\x09producers\x01\x0cprocessed-by\x02\x0dwit-component\x070.258.3\x10wit-\
+bindgen-rust\x060.61.1";
         };
     };
 }
@@ -4636,8 +4766,8 @@ pub use __export_framework_impl as export_generated;
 )]
 #[doc(hidden)]
 #[allow(clippy::octal_escapes)]
-pub static __WIT_BINDGEN_COMPONENT_TYPE: [u8; 3564] = *b"\
-\0asm\x0d\0\x01\0\0\x19\x16wit-component-encoding\x04\0\x07\xcc\x1a\x01A\x02\x01\
+pub static __WIT_BINDGEN_COMPONENT_TYPE: [u8; 3702] = *b"\
+\0asm\x0d\0\x01\0\0\x19\x16wit-component-encoding\x04\0\x07\xd6\x1b\x01A\x02\x01\
 A\x0c\x01BZ\x01pw\x01py\x01r\x09\x02id\0\x0ageneration\0\x0fgood-generation\0\x16\
 quarantined-generation\0\x0btemplate-id\0\x10good-template-id\0\x10generation-si\
 nce\0\x04kind\x01\x0eworkload-flags\x01\x04\0\x10workload-columns\x03\0\x02\x01p\
@@ -4657,61 +4787,64 @@ int-columns\x03\0\x16\x01r\x03\x05group\x01\x07subject\0\x06reason\x15\x04\0\x0f
 refusal-columns\x03\0\x18\x01r\x03\x09operation\x01\x04code\x01\x04slot\x01\x04\0\
 \x16refusal-detail-columns\x03\0\x1a\x01r\x04\x04call\0\x0acall-since\0\x04verb\x15\
 \x06caller\x15\x04\0\x0ccall-columns\x03\0\x1c\x01r\x03\x04task\0\x07message\0\x04\
-body\x15\x04\0\x0fmessage-columns\x03\0\x1e\x01r\x05\x04task\0\x06action\x01\x04\
-slot\x01\x05agent\x01\x07wake-at\0\x04\0\x11slot-plan-columns\x03\0\x20\x01r\x06\
-\x06health\x01\x07rollout\x01\x06reason\x15\x07message\x15\x07healthy\x01\x05sta\
-le\x01\x04\0\x13slot-status-columns\x03\0\"\x01@\x01\x04pagey\0\x03\x04\0\x09wor\
-kloads\x01$\x01ks\x01@\x02\x08workloadw\x0agenerationw\0%\x04\0\x0dworkload-spec\
-\x01&\x01@\x01\x08workloadw\0%\x04\0\x0dworkload-name\x01'\x01@\x01\x04pagey\0\x06\
-\x04\0\x05tasks\x01(\x01@\x01\x04pagey\0\0\x04\0\x0etask-deadlines\x01)\x01@\x01\
-\x04taskw\0%\x04\0\x08task-end\x01*\x01@\x01\x04task\0\0\x17\x04\0\x0etask-endpo\
-ints\x01+\x01@\x01\x04pagey\0\x08\x04\0\x06agents\x01,\x01o\x02ss\x01p-\x01k.\x01\
-@\x01\x05agenty\0/\x04\0\x10agent-attributes\x010\x01@\0\0\x15\x04\0\x0eresource\
--names\x011\x01@\x02\x04pagey\x05placey\0\x0a\x04\0\x0eagent-resource\x012\x01@\x02\
-\x05agent\x01\x04names\0\x0c\x04\0\x0dagent-devices\x013\x01@\x02\x05agent\x01\x04\
-names\0\x15\x04\0\x10agent-device-ids\x014\x01@\x04\x08workloadw\x0agenerationw\x08\
-templatey\x04pagey\0\x0e\x04\0\x07volumes\x015\x01@\x04\x08workloadw\x0agenerati\
-onw\x08templatey\x05aftery\0\x10\x04\0\x0fsuitable-agents\x016\x01@\x09\x08workl\
-oadw\x05county\x07optionsy\x0fmax-unavailabley\x09max-surgey\x0bmin-healthyw\x0f\
-backoff-initialw\x0ebackoff-factory\x0bbackoff-maxw\0!\x04\0\x09slot-plan\x017\x01\
-@\x03\x08workloadw\x07waitingy\x05shapes\0#\x04\0\x0bslot-status\x018\x01@\x01\x04\
-pagey\0\x12\x04\0\x06offers\x019\x01@\x01\x04pagey\0\x14\x04\0\x0doffer-demands\x01\
-:\x01@\x01\x04pagey\0\x19\x04\0\x08refusals\x01;\x01@\x01\x04pagey\0\x1b\x04\0\x0f\
-refusal-details\x01<\x01@\x01\x04pagey\0\x1d\x04\0\x05calls\x01=\x01@\x01\x04cal\
-lw\0%\x04\0\x0ecall-arguments\x01>\x01@\x01\x04pagey\0\x1f\x04\0\x08messages\x01\
-?\x01@\0\0s\x04\0\x06config\x01@\x03\0\x1dkelson:scheduler/tables@0.1.2\x05\0\x01\
-B/\x01py\x01pw\x01@\x06\x05group\0\x08workload\x01\x0ageneration\x01\x08template\
-\0\x04slot\0\x05offer\0\x01\0\x04\0\x06launch\x01\x02\x01ps\x01@\x03\x03row\0\x04\
-name\x03\x05value\x03\x01\0\x04\0\x12launch-environment\x01\x04\x01@\x03\x03row\0\
-\x04name\x03\x06amount\x01\x01\0\x04\0\x10launch-resources\x01\x05\x01@\x03\x05g\
-roup\0\x04task\x01\x06reason\0\x01\0\x04\0\x04kill\x01\x06\x01@\x02\x05group\0\x04\
-task\x01\x01\0\x04\0\x06forget\x01\x07\x01@\x07\x05groupy\x08workloadw\x0agenera\
-tionw\x06healthy\x07rollouty\x06reasons\x07messages\x01\0\x04\0\x0aset-status\x01\
-\x08\x01@\x03\x05groupy\x08workloadw\x0agenerationw\x01\0\x04\0\x13set-good-gene\
-ration\x01\x09\x01@\x04\x05groupy\x08workloadw\x0agenerationw\x06reasons\x01\0\x04\
-\0\x0aquarantine\x01\x0a\x01j\x01s\x01s\x01@\x03\x05groupy\x04callw\x06answer\x0b\
-\x01\0\x04\0\x05reply\x01\x0c\x01@\x03\x05groupy\x04taskw\x04bodys\x01\0\x04\0\x04\
-send\x01\x0d\x01pz\x01@\x07\x03key\x01\x08workload\x01\x0ageneration\x01\x08temp\
-late\0\x05count\0\x09placement\0\x08priority\x0e\x01\0\x04\0\x06demand\x01\x0f\x04\
-\0\x0dchange-demand\x01\x0f\x01@\x02\x03key\x01\x05agent\0\x01\0\x04\0\x0cdemand\
--agent\x01\x10\x01@\x02\x03key\x01\x04most\0\x01\0\x04\0\x0edemand-choices\x01\x11\
-\x01@\x03\x03key\x01\x03min\0\x05until\x01\x01\0\x04\0\x0fdemand-together\x01\x12\
-\x01@\x01\x03key\x01\x01\0\x04\0\x0edemand-sparing\x01\x13\x01@\0\0w\x04\0\x0aby\
-tes-left\x01\x14\x01@\0\0y\x04\0\x0foperations-left\x01\x15\x01@\0\0\0\x04\0\x06\
-prices\x01\x16\x01@\x01\x02atw\x01\0\x04\0\x07wake-at\x01\x17\x04\0\x0cwake-at-w\
-all\x01\x17\x01@\x02\x08workloadw\x04texts\x01\0\x04\0\x04note\x01\x18\x03\0\x1e\
-kelson:scheduler/outcome@0.1.2\x05\x01\x01B\x0d\x01p}\x01k\0\x01@\x01\x03keys\0\x01\
-\x04\0\x03get\x01\x02\x01@\x03\x05groupy\x03keys\x05value\0\x01\0\x04\0\x03set\x01\
-\x03\x01@\x02\x05groupy\x03keys\x01\0\x04\0\x06delete\x01\x04\x01@\0\0w\x04\0\x0a\
-bytes-left\x01\x05\x01ps\x01@\x02\x06prefixs\x05afters\0\x06\x04\0\x04list\x01\x07\
-\x03\0\x1ckelson:scheduler/state@0.1.2\x05\x02\x01B\x05\x01@\0\0w\x04\0\x03now\x01\
-\0\x04\0\x04wall\x01\0\x04\0\x04seed\x01\0\x04\0\x07turn-no\x01\0\x03\0\x1ckelso\
-n:scheduler/clock@0.1.2\x05\x03\x01B\x04\x01o\x02sw\x01p\0\x01@\0\0\x01\x04\0\x03\
-all\x01\x02\x03\0\x1dkelson:scheduler/limits@0.1.2\x05\x04\x01B\x02\x01@\x02\x05\
-levely\x04lines\x01\0\x04\0\x05write\x01\0\x03\0\x1akelson:scheduler/log@0.1.2\x05\
-\x05\x04\0@kelson:scheduler/framework-with-all-of-its-exports-removed@0.1.2\x04\0\
-\x0b/\x01\0)framework-with-all-of-its-exports-removed\x03\0\0\0G\x09producers\x01\
-\x0cprocessed-by\x02\x0dwit-component\x070.258.3\x10wit-bindgen-rust\x060.61.1";
+body\x15\x04\0\x0fmessage-columns\x03\0\x1e\x01r\x06\x04task\0\x06action\x01\x04\
+slot\x01\x05agent\x01\x07wake-at\0\x04fuel\0\x04\0\x11slot-plan-columns\x03\0\x20\
+\x01r\x06\x06health\x01\x07rollout\x01\x06reason\x15\x07message\x15\x07healthy\x01\
+\x05stale\x01\x04\0\x13slot-status-columns\x03\0\"\x01@\x01\x04pagey\0\x03\x04\0\
+\x09workloads\x01$\x01ks\x01@\x02\x08workloadw\x0agenerationw\0%\x04\0\x0dworklo\
+ad-spec\x01&\x01@\x01\x08workloadw\0%\x04\0\x0dworkload-name\x01'\x01@\x01\x04pa\
+gey\0\x06\x04\0\x05tasks\x01(\x01@\x01\x04pagey\0\0\x04\0\x0etask-deadlines\x01)\
+\x01@\x01\x04taskw\0%\x04\0\x08task-end\x01*\x01@\x01\x04task\0\0\x17\x04\0\x0et\
+ask-endpoints\x01+\x01@\x01\x04pagey\0\x08\x04\0\x06agents\x01,\x01o\x02ss\x01p-\
+\x01k.\x01@\x01\x05agenty\0/\x04\0\x10agent-attributes\x010\x01@\0\0\x15\x04\0\x0e\
+resource-names\x011\x01@\x02\x04pagey\x05placey\0\x0a\x04\0\x0eagent-resource\x01\
+2\x01@\x02\x05agent\x01\x04names\0\x0c\x04\0\x0dagent-devices\x013\x01@\x02\x05a\
+gent\x01\x04names\0\x15\x04\0\x10agent-device-ids\x014\x01@\x04\x08workloadw\x0a\
+generationw\x08templatey\x04pagey\0\x0e\x04\0\x07volumes\x015\x01@\x04\x08worklo\
+adw\x0agenerationw\x08templatey\x05aftery\0\x10\x04\0\x0fsuitable-agents\x016\x01\
+@\x09\x08workloadw\x05county\x07optionsy\x0fmax-unavailabley\x09max-surgey\x0bmi\
+n-healthyw\x0fbackoff-initialw\x0ebackoff-factory\x0bbackoff-maxw\0!\x04\0\x09sl\
+ot-plan\x017\x01@\x03\x08workloadw\x07waitingy\x05shapes\0#\x04\0\x0bslot-status\
+\x018\x01@\x01\x04pagey\0\x12\x04\0\x06offers\x019\x01@\x01\x04pagey\0\x14\x04\0\
+\x0doffer-demands\x01:\x01@\x01\x04pagey\0\x19\x04\0\x08refusals\x01;\x01@\x01\x04\
+pagey\0\x1b\x04\0\x0frefusal-details\x01<\x01@\x01\x04pagey\0\x1d\x04\0\x05calls\
+\x01=\x01@\x01\x04callw\0%\x04\0\x0ecall-arguments\x01>\x01@\x01\x04pagey\0\x1f\x04\
+\0\x08messages\x01?\x01@\0\0s\x04\0\x06config\x01@\x03\0\x1dkelson:scheduler/tab\
+les@0.1.2\x05\0\x01B3\x01py\x01pw\x01@\x06\x05group\0\x08workload\x01\x0agenerat\
+ion\x01\x08template\0\x04slot\0\x05offer\0\x01\0\x04\0\x06launch\x01\x02\x01ps\x01\
+@\x03\x03row\0\x04name\x03\x05value\x03\x01\0\x04\0\x12launch-environment\x01\x04\
+\x01@\x03\x03row\0\x04name\x03\x06amount\x01\x01\0\x04\0\x10launch-resources\x01\
+\x05\x01@\x03\x05group\0\x04task\x01\x06reason\0\x01\0\x04\0\x04kill\x01\x06\x01\
+@\x02\x05group\0\x04task\x01\x01\0\x04\0\x06forget\x01\x07\x01@\x07\x05groupy\x08\
+workloadw\x0agenerationw\x06healthy\x07rollouty\x06reasons\x07messages\x01\0\x04\
+\0\x0aset-status\x01\x08\x01@\x03\x05groupy\x08workloadw\x0agenerationw\x01\0\x04\
+\0\x13set-good-generation\x01\x09\x01@\x04\x05groupy\x08workloadw\x0agenerationw\
+\x06reasons\x01\0\x04\0\x0aquarantine\x01\x0a\x01j\x01s\x01s\x01@\x03\x05groupy\x04\
+callw\x06answer\x0b\x01\0\x04\0\x05reply\x01\x0c\x01@\x03\x05groupy\x04taskw\x04\
+bodys\x01\0\x04\0\x04send\x01\x0d\x01pz\x01@\x07\x03key\x01\x08workload\x01\x0ag\
+eneration\x01\x08template\0\x05count\0\x09placement\0\x08priority\x0e\x01\0\x04\0\
+\x06demand\x01\x0f\x04\0\x0dchange-demand\x01\x0f\x01@\x02\x03key\x01\x05agent\0\
+\x01\0\x04\0\x0cdemand-agent\x01\x10\x01@\x02\x03key\x01\x04most\0\x01\0\x04\0\x0e\
+demand-choices\x01\x11\x01@\x03\x03key\x01\x03min\0\x05until\x01\x01\0\x04\0\x0f\
+demand-together\x01\x12\x01@\x01\x03key\x01\x01\0\x04\0\x0edemand-sparing\x01\x13\
+\x01@\x0a\x08workloadw\x0agenerationw\x03tagy\x05agent\0\x05count\0\x07optionsy\x08\
+priorityz\x07choicesy\x03miny\x05untilw\x01\0\x04\0\x0aadd-demand\x01\x14\x01@\x01\
+\x08workload\x01\x01\0\x04\0\x0bsync-demand\x01\x15\x01@\0\0w\x04\0\x0abytes-lef\
+t\x01\x16\x01@\0\0y\x04\0\x0foperations-left\x01\x17\x01@\0\0\0\x04\0\x06prices\x01\
+\x18\x01@\x01\x02atw\x01\0\x04\0\x07wake-at\x01\x19\x04\0\x0cwake-at-wall\x01\x19\
+\x01@\x02\x08workloadw\x04texts\x01\0\x04\0\x04note\x01\x1a\x03\0\x1ekelson:sche\
+duler/outcome@0.1.2\x05\x01\x01B\x0d\x01p}\x01k\0\x01@\x01\x03keys\0\x01\x04\0\x03\
+get\x01\x02\x01@\x03\x05groupy\x03keys\x05value\0\x01\0\x04\0\x03set\x01\x03\x01\
+@\x02\x05groupy\x03keys\x01\0\x04\0\x06delete\x01\x04\x01@\0\0w\x04\0\x0abytes-l\
+eft\x01\x05\x01ps\x01@\x02\x06prefixs\x05afters\0\x06\x04\0\x04list\x01\x07\x03\0\
+\x1ckelson:scheduler/state@0.1.2\x05\x02\x01B\x05\x01@\0\0w\x04\0\x03now\x01\0\x04\
+\0\x04wall\x01\0\x04\0\x04seed\x01\0\x04\0\x07turn-no\x01\0\x03\0\x1ckelson:sche\
+duler/clock@0.1.2\x05\x03\x01B\x04\x01o\x02sw\x01p\0\x01@\0\0\x01\x04\0\x03all\x01\
+\x02\x03\0\x1dkelson:scheduler/limits@0.1.2\x05\x04\x01B\x02\x01@\x02\x05levely\x04\
+lines\x01\0\x04\0\x05write\x01\0\x03\0\x1akelson:scheduler/log@0.1.2\x05\x05\x04\
+\0@kelson:scheduler/framework-with-all-of-its-exports-removed@0.1.2\x04\0\x0b/\x01\
+\0)framework-with-all-of-its-exports-removed\x03\0\0\0G\x09producers\x01\x0cproc\
+essed-by\x02\x0dwit-component\x070.258.3\x10wit-bindgen-rust\x060.61.1";
 #[inline(never)]
 #[doc(hidden)]
 pub fn __link_custom_section_describing_imports() {

@@ -1,4 +1,5 @@
-//! Synchronizes the seat's demand with the kernel's copy, over several turns if necessary.
+//! Synchronizes the seat's demand with the kernel's copy, over several turns if necessary. Rust
+//! schedulers contain it, and the host runs it for the SDKs of other languages.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -13,7 +14,7 @@ const SMALL: usize = 100;
 
 /// The scheduler's demand, and the kernel's copy of it.
 #[derive(Debug, Default)]
-pub(crate) struct DemandSync {
+pub struct DemandSync {
     /// By key; absent until the scheduler has declared it.
     wanted: Option<BTreeMap<u64, Demand>>,
     /// By key; absent if it is unknown, as after a restore.
@@ -23,14 +24,32 @@ pub(crate) struct DemandSync {
     keys: Keys,
 }
 
+/// The rows to submit to the kernel, with their keys.
+#[derive(Debug)]
+pub enum DemandUpdate {
+    /// They replace the seat's demand.
+    Whole(Vec<(u64, Demand)>),
+    /// Each replaces the row with its key, or removes it if its count is 0.
+    Changes(Vec<(u64, Demand)>),
+}
+
 impl DemandSync {
+    /// An empty demand whose keys end in a tag of this many bits. It supports only first templates.
+    pub fn with_tags(tag_bits: u32) -> Self {
+        Self {
+            wanted: Some(BTreeMap::new()),
+            keys: Keys::with_tags(tag_bits),
+            ..Self::default()
+        }
+    }
+
     /// Replaces the scheduler's demand.
     ///
     /// # Errors
     /// Two rows are for the same tasks.
     pub(crate) fn want(&mut self, demand: Vec<Demand>) -> Result<(), String> {
         let rows = demand.into_iter().filter(|row| row.count > 0);
-        let rows: Vec<_> = rows.map(|row| (self.keys.of(&row), row)).collect();
+        let rows: Vec<_> = rows.map(|row| (self.keys.of(&row, 0), row)).collect();
         let count = rows.len();
         let rows: BTreeMap<u64, Demand> = rows.into_iter().collect();
         if rows.len() != count {
@@ -38,7 +57,7 @@ impl DemandSync {
         }
         for (key, row) in self.wanted.iter().flatten() {
             if row.agent.is_some() && !rows.contains_key(key) {
-                self.keys.of(&Demand { count: 0, ..*row });
+                self.keys.of(&Demand { count: 0, ..*row }, 0);
             }
         }
         let held = self.held.iter().flat_map(BTreeMap::keys);
@@ -47,10 +66,10 @@ impl DemandSync {
         Ok(())
     }
 
-    /// Replaces the row for the same tasks. A count of 0 removes it.
-    pub(crate) fn change(&mut self, row: Demand) {
+    /// Replaces the row for the same tasks and tag. A count of 0 removes it.
+    pub fn change(&mut self, row: Demand, tag: u32) {
         let wanted = self.wanted.get_or_insert_default();
-        let key = self.keys.of(&row);
+        let key = self.keys.of(&row, tag);
         self.touched.insert(key);
         match row.count {
             0 => wanted.remove(&key),
@@ -58,24 +77,48 @@ impl DemandSync {
         };
     }
 
+    /// The number of rows that may differ from the kernel's.
+    pub fn backlog(&self) -> usize {
+        self.touched.len()
+    }
+
     /// Sends what the kernel lacks, as far as the budget allows. Returns whether something remains
     /// for the next turn.
     pub(crate) fn send(&mut self, api: &dyn SchedulerApi, budget: &Budget<'_>) -> bool {
-        let Some(wanted) = &self.wanted else {
-            return false;
+        let capacity = |has_gang: bool| {
+            let mut price = budget.price(Row::Demand, 0).max(1);
+            if has_gang {
+                price = price.saturating_add(budget.price(Row::Write, 0));
+            }
+            budget.bytes_left() / price
         };
+        match self.take_update(&capacity) {
+            Some(DemandUpdate::Whole(rows)) => {
+                send_options(api, &rows);
+                api.demand(&columns(&rows));
+            }
+            Some(DemandUpdate::Changes(rows)) => {
+                send_options(api, &rows);
+                api.change_demand(&columns(&rows));
+            }
+            None => {}
+        }
+        self.backlog() > 0
+    }
+
+    /// Returns what the kernel lacks, and counts it as submitted. `capacity` returns how many rows
+    /// fit in the turn, given whether one of them is a gang.
+    pub fn take_update(&mut self, capacity: &dyn Fn(bool) -> u64) -> Option<DemandUpdate> {
+        let wanted = self.wanted.as_ref()?;
         if let Some(held) = &self.held {
             self.touched.retain(|key| held.get(key) != wanted.get(key));
             if self.touched.is_empty() {
-                return false;
+                return None;
             }
         }
         let room_for = |rows: &[(u64, Demand)]| {
-            let mut price = budget.price(Row::Demand, 0).max(1);
-            if rows.iter().any(|(_, row)| row.together.is_some()) {
-                price = price.saturating_add(budget.price(Row::Write, 0));
-            }
-            usize::try_from(budget.bytes_left() / price).unwrap_or(usize::MAX)
+            let has_gang = rows.iter().any(|(_, row)| row.together.is_some());
+            usize::try_from(capacity(has_gang)).unwrap_or(usize::MAX)
         };
         let is_whole = self.held.is_none() || wanted.len() <= SMALL;
         let copy = |(key, row): (&u64, &Demand)| (*key, row.clone());
@@ -84,11 +127,9 @@ impl DemandSync {
         let held = self.held.get_or_insert_default();
         if let Some(mut rows) = whole {
             let later = rows.split_off(room_for(&rows).min(rows.len()));
-            send_options(api, &rows);
-            api.demand(&columns(&rows));
-            *held = rows.into_iter().collect();
+            *held = rows.iter().cloned().collect();
             self.touched = later.iter().map(|(key, _)| *key).collect();
-            return !self.touched.is_empty();
+            return Some(DemandUpdate::Whole(rows));
         }
         // Removals come first.
         let ended = self.touched.iter().filter(|key| !wanted.contains_key(key));
@@ -107,11 +148,7 @@ impl DemandSync {
                 false => held.remove(key),
             };
         }
-        if !rows.is_empty() {
-            send_options(api, &rows);
-            api.change_demand(&columns(&rows));
-        }
-        !self.touched.is_empty()
+        (!rows.is_empty()).then_some(DemandUpdate::Changes(rows))
     }
 }
 

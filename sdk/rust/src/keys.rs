@@ -16,22 +16,34 @@ pub(crate) struct Keys {
     /// A key has no bits for an agent, so pinned rows are numbered.
     pinned: Map<(u64, u64, u32), u64>,
     count: u64,
+    /// How many low bits of a key hold a tag, which separates rows for the same tasks.
+    tag_bits: u32,
 }
 
 impl Keys {
+    pub(crate) fn with_tags(tag_bits: u32) -> Self {
+        Self {
+            tag_bits,
+            ..Self::default()
+        }
+    }
+
     /// The key of a row. A row with a count of 0 releases it.
-    pub(crate) fn of(&mut self, row: &Demand) -> u64 {
+    pub(crate) fn of(&mut self, row: &Demand, tag: u32) -> u64 {
+        let tag_bits = self.tag_bits;
+        let tagged = |number: u64| number << tag_bits | u64::from(tag);
         let Some(agent) = row.agent else {
-            return plain(row);
+            return tagged(plain(row));
         };
-        let name = (plain(row), row.generation, agent);
+        let name = (tagged(plain(row)), row.generation, agent);
         if row.count == 0 {
             return self.pinned.remove(name).unwrap_or(PINNED);
         }
         self.pinned.get(name).copied().unwrap_or_else(|| {
             self.count += 1;
-            self.pinned.insert(name, PINNED | self.count);
-            PINNED | self.count
+            let key = PINNED | tagged(self.count);
+            self.pinned.insert(name, key);
+            key
         })
     }
 }

@@ -616,7 +616,7 @@ impl<'a> Turn<'a> {
             demand_sync.want(demand)?;
         }
         for row in std::mem::take(&mut self.demand_changes) {
-            demand_sync.change(row);
+            demand_sync.change(row, 0);
         }
         if demand_sync.send(self.api, &self.budget) {
             self.wake_at(self.now);

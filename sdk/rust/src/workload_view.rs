@@ -13,6 +13,8 @@ use crate::work::Work;
 
 /// The reads beyond the seat's rows.
 pub trait Lookups {
+    /// See [`Reads::name`].
+    fn name(&self, workload: u64) -> String;
     /// See [`Reads::suitable`].
     fn suitable(&self, workload: u64, generation: u64) -> Vec<(u32, bool)>;
     /// The eligible agents after the ID `after`, with their flags. It may be only the first page.
@@ -32,6 +34,10 @@ pub trait Lookups {
 }
 
 impl Lookups for Reads<'_> {
+    fn name(&self, workload: u64) -> String {
+        Reads::name(self, workload)
+    }
+
     fn suitable(&self, workload: u64, generation: u64) -> Vec<(u32, bool)> {
         Reads::suitable(self, workload, generation)
     }
@@ -82,8 +88,8 @@ impl std::fmt::Debug for WorkloadView<'_> {
 }
 
 impl WorkloadView<'_> {
-    pub(crate) fn name(&self) -> &str {
-        self.cluster.name(self.row.id)
+    pub(crate) fn name(&self) -> String {
+        self.lookups.name(self.row.id)
     }
 
     /// The agents of the slots that have volumes.

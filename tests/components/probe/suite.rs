@@ -67,7 +67,22 @@ fn slot_plan(a: &Arguments<'_>) -> Value {
         a.small(7),
         a.number(8),
     );
-    record!(plan, task, action, slot, agent, wake_at)
+    record!(plan, task, action, slot, agent, wake_at, fuel)
+}
+
+fn add_demand(a: &Arguments<'_>) {
+    outcome::add_demand(
+        a.number(0),
+        a.number(1),
+        a.small(2),
+        &a.list(3),
+        &a.list(4),
+        a.small(5),
+        a.signed(6).try_into().unwrap_or_default(),
+        a.small(7),
+        a.small(8),
+        a.number(9),
+    );
 }
 
 fn items(list: &Value) -> &[Value] {
@@ -266,6 +281,8 @@ fn writes(name: &str, a: &Arguments<'_>) -> Option<Value> {
         "outcome.demand-choices" => outcome::demand_choices(&a.list(0), &a.list(1)),
         "outcome.demand-together" => outcome::demand_together(&a.list(0), &a.list(1), &a.list(2)),
         "outcome.demand-sparing" => outcome::demand_sparing(&a.list(0)),
+        "outcome.add-demand" => add_demand(a),
+        "outcome.sync-demand" => outcome::sync_demand(&a.list(0)),
         "outcome.wake-at" => outcome::wake_at(a.number(0)),
         "outcome.wake-at-wall" => outcome::wake_at_wall(a.number(0)),
         "outcome.note" => outcome::note(a.number(0), a.text(1)),

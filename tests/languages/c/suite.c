@@ -138,7 +138,8 @@ static value reads(const char *name, value *a) {
           NUMBERS(suitable_flags));
     TABLE("tables.slot-plan", slot_plan,
           CALL(tables_slot_plan, N(0), N(1), N(2), N(3), N(4), N(5), N(6), N(7), N(8), &got),
-          NUMBERS(task), NUMBERS(action), NUMBERS(slot), NUMBERS(agent), NUMBERS(wake_at));
+          NUMBERS(task), NUMBERS(action), NUMBERS(slot), NUMBERS(agent), NUMBERS(wake_at),
+          NUMBERS(fuel));
     TABLE("tables.slot-status", slot_status, CALL(tables_slot_status, N(0), N(1), S(2), &got),
           NUMBERS(health), NUMBERS(rollout), TEXTS(reason), TEXTS(message), NUMBERS(healthy),
           NUMBERS(stale));
@@ -209,6 +210,9 @@ static value writes(const char *name, value *a) {
     DOES("outcome.demand-choices", outcome_demand_choices, U64(0), U32(1));
     DOES("outcome.demand-together", outcome_demand_together, U64(0), U32(1), U64(2));
     DOES("outcome.demand-sparing", outcome_demand_sparing, U64(0));
+    DOES("outcome.add-demand", outcome_add_demand, N(0), N(1), N(2), U32(3), U32(4), N(5), N(6),
+         N(7), N(8), N(9));
+    DOES("outcome.sync-demand", outcome_sync_demand, U64(0));
     DOES("outcome.wake-at", outcome_wake_at, N(0));
     DOES("outcome.wake-at-wall", outcome_wake_at_wall, N(0));
     DOES("outcome.note", outcome_note, N(0), S(1));

@@ -69,6 +69,8 @@ var functions = map[string]any{
 	"outcome.demand-choices":      outcome.DemandChoices,
 	"outcome.demand-together":     outcome.DemandTogether,
 	"outcome.demand-sparing":      outcome.DemandSparing,
+	"outcome.add-demand":          outcome.AddDemand,
+	"outcome.sync-demand":         outcome.SyncDemand,
 	"outcome.bytes-left":          outcome.BytesLeft,
 	"outcome.operations-left":     outcome.OperationsLeft,
 	"outcome.prices":              outcome.Prices,

@@ -15,7 +15,7 @@ steps:
         - at: [tables.slot-status: [1, 0, a cpu], health]
       answer:
         - {health: [], rollout: [], reason: [], message: [], healthy: [], stale: []}
-        - {task: [], action: [], slot: [0, 1], agent: [], wake-at: []}
+        - {task: [], action: [], slot: [0, 1], agent: [], wake-at: [], fuel: [504]}
         - health: [1]
           rollout: [0]
           reason: [Waiting]
@@ -24,7 +24,7 @@ steps:
           stale: [0]
         - []
         - [[1, 2], [1, 2]]
-        - {task: [], action: [], slot: [], agent: [], wake-at: []}
+        - {task: [], action: [], slot: [], agent: [], wake-at: [], fuel: [100]}
         - []
   - call:
       verb: do

@@ -119,7 +119,7 @@ impl Sandbox {
     }
 
     /// Records as many demand changes as fit in the turn.
-    pub(super) fn record_demand_changes(&mut self, rows: Vec<Demand>) {
+    pub(crate) fn record_demand_changes(&mut self, rows: Vec<Demand>) {
         for row in rows {
             if !self
                 .output_size

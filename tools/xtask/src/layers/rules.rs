@@ -171,7 +171,7 @@ pub(crate) const CRATES: &[CrateRule] = &[
     ),
     rule(
         "kelson-plugin-host",
-        // The SDK has the slot planner. The builder makes the schedulers of its tests.
+        // The SDK plans slots and demand. The builder makes the schedulers of its tests.
         &[
             "kelson-model",
             "kelson-scheduler-api",

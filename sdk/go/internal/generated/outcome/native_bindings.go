@@ -72,6 +72,14 @@ func DemandSparing(key []uint64) {
 	wit.Call[any]("outcome.demand-sparing", key)
 }
 
+func AddDemand(workload uint64, generation uint64, tag uint32, agent []uint32, count []uint32, options uint32, priority int32, choices uint32, min uint32, until uint64) {
+	wit.Call[any]("outcome.add-demand", workload, generation, tag, agent, count, options, priority, choices, min, until)
+}
+
+func SyncDemand(workload []uint64) {
+	wit.Call[any]("outcome.sync-demand", workload)
+}
+
 func BytesLeft() uint64 {
 	return wit.Call[uint64]("outcome.bytes-left")
 }

@@ -282,6 +282,30 @@ func DemandSparing(key []uint64) {
 	wasm_import_demand_sparing(uintptr(data), uint32(len(key)))
 }
 
+//go:wasmimport kelson:scheduler/outcome@0.1.2 add-demand
+func wasm_import_add_demand(arg0 int64, arg1 int64, arg2 int32, arg3 uintptr, arg4 uint32, arg5 uintptr, arg6 uint32, arg7 int32, arg8 int32, arg9 int32, arg10 int32, arg11 int64)
+
+func AddDemand(workload uint64, generation uint64, tag uint32, agent []uint32, count []uint32, options uint32, priority int32, choices uint32, min uint32, until uint64) {
+	pinner := &wit.Pinner{}
+	defer pinner.Unpin()
+	data := unsafe.Pointer(unsafe.SliceData(agent))
+	pinner.Pin(data)
+	data0 := unsafe.Pointer(unsafe.SliceData(count))
+	pinner.Pin(data0)
+	wasm_import_add_demand(int64(workload), int64(generation), int32(tag), uintptr(data), uint32(len(agent)), uintptr(data0), uint32(len(count)), int32(options), priority, int32(choices), int32(min), int64(until))
+}
+
+//go:wasmimport kelson:scheduler/outcome@0.1.2 sync-demand
+func wasm_import_sync_demand(arg0 uintptr, arg1 uint32)
+
+func SyncDemand(workload []uint64) {
+	pinner := &wit.Pinner{}
+	defer pinner.Unpin()
+	data := unsafe.Pointer(unsafe.SliceData(workload))
+	pinner.Pin(data)
+	wasm_import_sync_demand(uintptr(data), uint32(len(workload)))
+}
+
 //go:wasmimport kelson:scheduler/outcome@0.1.2 bytes-left
 func wasm_import_bytes_left() int64
 

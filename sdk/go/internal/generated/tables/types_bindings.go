@@ -258,8 +258,8 @@ type MessageColumns struct {
 	Body []string
 }
 
-// The next steps for a workload's slots. Unlike in other records, its columns form three
-// tables: `task` and `action`, `slot` and `agent`, and `wake-at`.
+// The next steps for a workload's slots. Unlike in other records, its columns form separate
+// tables: `task` and `action`, `slot` and `agent`, `wake-at`, and `fuel`.
 type SlotPlanColumns struct {
 	// The tasks to stop or forget, in order.
 	Task []uint64
@@ -275,6 +275,10 @@ type SlotPlanColumns struct {
 
 	// The cluster time in ms at which to plan again. Empty if only a changed row requires it.
 	WakeAt []uint64
+
+	// The fuel that planning was charged, in one row. It can grow with the number of agents,
+	// so count it when deciding how many workloads fit in a turn.
+	Fuel []uint64
 }
 
 // The status of a workload's slots, in one row. Its first four columns are arguments of

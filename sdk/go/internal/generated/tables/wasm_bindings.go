@@ -316,14 +316,15 @@ func wasm_import_slot_plan(arg0 int64, arg1 int32, arg2 int32, arg3 int32, arg4 
 func SlotPlan(workload uint64, count uint32, options uint32, maxUnavailable uint32, maxSurge uint32, minHealthy uint64, backoffInitial uint64, backoffFactor uint32, backoffMax uint64) SlotPlanColumns {
 	pinner := &wit.Pinner{}
 	defer pinner.Unpin()
-	returnArea := uintptr(wit.Allocate(pinner, 40, 4))
+	returnArea := uintptr(wit.Allocate(pinner, 48, 4))
 	wasm_import_slot_plan(int64(workload), int32(count), int32(options), int32(maxUnavailable), int32(maxSurge), int64(minHealthy), int64(backoffInitial), int32(backoffFactor), int64(backoffMax), returnArea)
 	value := unsafe.Slice((*uint64)(unsafe.Pointer(uintptr(*(*uint32)(unsafe.Add(unsafe.Pointer(returnArea), 0))))), *(*uint32)(unsafe.Add(unsafe.Pointer(returnArea), 4)))
 	value0 := unsafe.Slice((*uint32)(unsafe.Pointer(uintptr(*(*uint32)(unsafe.Add(unsafe.Pointer(returnArea), 8))))), *(*uint32)(unsafe.Add(unsafe.Pointer(returnArea), 12)))
 	value1 := unsafe.Slice((*uint32)(unsafe.Pointer(uintptr(*(*uint32)(unsafe.Add(unsafe.Pointer(returnArea), 16))))), *(*uint32)(unsafe.Add(unsafe.Pointer(returnArea), 20)))
 	value2 := unsafe.Slice((*uint32)(unsafe.Pointer(uintptr(*(*uint32)(unsafe.Add(unsafe.Pointer(returnArea), 24))))), *(*uint32)(unsafe.Add(unsafe.Pointer(returnArea), 28)))
 	value3 := unsafe.Slice((*uint64)(unsafe.Pointer(uintptr(*(*uint32)(unsafe.Add(unsafe.Pointer(returnArea), 32))))), *(*uint32)(unsafe.Add(unsafe.Pointer(returnArea), 36)))
-	result := SlotPlanColumns{Task: value, Action: value0, Slot: value1, Agent: value2, WakeAt: value3}
+	value4 := unsafe.Slice((*uint64)(unsafe.Pointer(uintptr(*(*uint32)(unsafe.Add(unsafe.Pointer(returnArea), 40))))), *(*uint32)(unsafe.Add(unsafe.Pointer(returnArea), 44)))
+	result := SlotPlanColumns{Task: value, Action: value0, Slot: value1, Agent: value2, WakeAt: value3, Fuel: value4}
 	return result
 }
 

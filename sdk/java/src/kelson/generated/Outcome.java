@@ -136,6 +136,22 @@ public final class Outcome {
     @Import(module = "kelson:scheduler/outcome@0.1.2", name = "demand-sparing")
     private static native void demandSparingImport(int p0, int p1);
 
+    public static void addDemand(long workload, long generation, int tag, int[] agent, int[] count, int options, int priority, int choices, int min, long until) {
+        Wire w = Wire.begin().put(workload).put(generation).put(tag).put(agent).put(count).put(options).put(priority).put(choices).put(min).put(until);
+        if (!w.send("outcome.add-demand")) addDemandImport(w.longAt(0), w.longAt(1), w.intAt(2), w.intAt(3), w.intAt(4), w.intAt(5), w.intAt(6), w.intAt(7), w.intAt(8), w.intAt(9), w.intAt(10), w.longAt(11));
+    }
+
+    @Import(module = "kelson:scheduler/outcome@0.1.2", name = "add-demand")
+    private static native void addDemandImport(long p0, long p1, int p2, int p3, int p4, int p5, int p6, int p7, int p8, int p9, int p10, long p11);
+
+    public static void syncDemand(long[] workload) {
+        Wire w = Wire.begin().put(workload);
+        if (!w.send("outcome.sync-demand")) syncDemandImport(w.intAt(0), w.intAt(1));
+    }
+
+    @Import(module = "kelson:scheduler/outcome@0.1.2", name = "sync-demand")
+    private static native void syncDemandImport(int p0, int p1);
+
     public static long bytesLeft() {
         Wire w = Wire.begin();
         if (!w.send("outcome.bytes-left")) return bytesLeftImport();

@@ -36,7 +36,7 @@ public final class Tables {
 
     public record MessageColumns(long[] task, long[] message, String[] body) {}
 
-    public record SlotPlanColumns(long[] task, int[] action, int[] slot, int[] agent, long[] wakeAt) {}
+    public record SlotPlanColumns(long[] task, int[] action, int[] slot, int[] agent, long[] wakeAt, long[] fuel) {}
 
     public record SlotStatusColumns(int[] health, int[] rollout, String[] reason, String[] message, int[] healthy, int[] stale) {}
 
@@ -225,7 +225,8 @@ public final class Tables {
             w.field("action").ints(),
             w.field("slot").ints(),
             w.field("agent").ints(),
-            w.field("wake-at").longs());
+            w.field("wake-at").longs(),
+            w.field("fuel").longs());
     }
 
     @Import(module = "kelson:scheduler/tables@0.1.2", name = "slot-plan")

@@ -26,7 +26,7 @@ public final class Functions {
             case "tables.agent-device-ids" -> { return a.lift(Tables.agentDeviceIds(a.ints(), a.string())); }
             case "tables.volumes" -> { var r = Tables.volumes(a.int64(), a.int64(), a.int32(), a.int32()); return Json.object("slot", r.slot(), "agent", r.agent()); }
             case "tables.suitable-agents" -> { var r = Tables.suitableAgents(a.int64(), a.int64(), a.int32(), a.int32()); return Json.object("agent", r.agent(), "suitable-flags", r.suitableFlags()); }
-            case "tables.slot-plan" -> { var r = Tables.slotPlan(a.int64(), a.int32(), a.int32(), a.int32(), a.int32(), a.int64(), a.int64(), a.int32(), a.int64()); return Json.object("task", r.task(), "action", r.action(), "slot", r.slot(), "agent", r.agent(), "wake-at", r.wakeAt()); }
+            case "tables.slot-plan" -> { var r = Tables.slotPlan(a.int64(), a.int32(), a.int32(), a.int32(), a.int32(), a.int64(), a.int64(), a.int32(), a.int64()); return Json.object("task", r.task(), "action", r.action(), "slot", r.slot(), "agent", r.agent(), "wake-at", r.wakeAt(), "fuel", r.fuel()); }
             case "tables.slot-status" -> { var r = Tables.slotStatus(a.int64(), a.int32(), a.string()); return Json.object("health", r.health(), "rollout", r.rollout(), "reason", r.reason(), "message", r.message(), "healthy", r.healthy(), "stale", r.stale()); }
             case "tables.offers" -> { var r = Tables.offers(a.int32()); return Json.object("offer", r.offer(), "key", r.key(), "agent", r.agent(), "count", r.count()); }
             case "tables.offer-demands" -> { var r = Tables.offerDemands(a.int32()); return Json.object("workload", r.workload(), "generation", r.generation(), "template", r.template()); }
@@ -52,6 +52,8 @@ public final class Functions {
             case "outcome.demand-choices" -> { Outcome.demandChoices(a.longs(), a.ints()); return null; }
             case "outcome.demand-together" -> { Outcome.demandTogether(a.longs(), a.ints(), a.longs()); return null; }
             case "outcome.demand-sparing" -> { Outcome.demandSparing(a.longs()); return null; }
+            case "outcome.add-demand" -> { Outcome.addDemand(a.int64(), a.int64(), a.int32(), a.ints(), a.ints(), a.int32(), a.int32(), a.int32(), a.int32(), a.int64()); return null; }
+            case "outcome.sync-demand" -> { Outcome.syncDemand(a.longs()); return null; }
             case "outcome.bytes-left" -> { return a.lift(Outcome.bytesLeft()); }
             case "outcome.operations-left" -> { return a.lift(Outcome.operationsLeft()); }
             case "outcome.prices" -> { return a.lift(Outcome.prices()); }
