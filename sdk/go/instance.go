@@ -21,7 +21,6 @@ type instance struct {
 	framework *Framework
 	cluster   cluster
 	tending   tending
-	demand    unsentDemand
 	// config is the framework's configuration as it came, and filledConfig with its defaults.
 	config       string
 	filledConfig []byte
@@ -102,9 +101,6 @@ func (in *instance) Turn(now, seed, number uint64) (err error) {
 	t.answerCalls()
 	t.hear()
 	t.tend()
-	if isLeft := in.demand.send(t.out); isLeft {
-		t.out.wakeAt(t.now)
-	}
 	t.out.flush()
 	return nil
 }

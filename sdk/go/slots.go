@@ -20,6 +20,9 @@ const (
 // actionForget is the action of a plan that is not a [KillReason].
 const actionForget = 4
 
+// fuelOfARow converts fuel to the unit of [Work.Spend].
+const fuelOfARow = 6000
+
 // Rolling says how a new version is rolled out. It may be a field of a [Spec].
 type Rolling struct {
 	// MaxUnavailable is how many tasks may be away meanwhile; at least 1 where there is no surge.
@@ -70,23 +73,24 @@ func (s Slots) Keep(work *Work) {
 // plan asks the host for the next steps.
 func (s Slots) plan(work *Work) tables.SlotPlanColumns {
 	backoff, rolling := cmp.Or(s.Backoff, &defaultBackoff), cmp.Or(s.Rolling, &defaultRolling)
-	bit := func(option uint32, isSet bool) uint32 {
-		if isSet {
-			return option
-		}
-		return 0
-	}
-	options := bit(optionPerAgent, s.PerAgent) |
-		bit(optionUnavailableIsPercent, rolling.MaxUnavailable.IsPercent) |
-		bit(optionSurgeIsPercent, rolling.MaxSurge.IsPercent) |
-		bit(optionHasVolumes, work.Template.HasVolumes) |
-		bit(optionHasFixedPort, work.Template.HasFixedPort)
+	options := bitIf(optionPerAgent, s.PerAgent) |
+		bitIf(optionUnavailableIsPercent, rolling.MaxUnavailable.IsPercent) |
+		bitIf(optionSurgeIsPercent, rolling.MaxSurge.IsPercent) |
+		bitIf(optionHasVolumes, work.Template.HasVolumes) |
+		bitIf(optionHasFixedPort, work.Template.HasFixedPort)
 	slots := func(number int) uint32 { return uint32(min(max(number, 0), lastSlot+1)) }
 	ms := func(span time.Duration) uint64 { return uint64(max(span.Milliseconds(), 0)) }
 	thousandths := uint32(min(max(math.Round(backoff.Factor*1000), 0), math.MaxUint32))
 	return tables.SlotPlan(uint64(work.ID), slots(s.Count), options,
 		slots(rolling.MaxUnavailable.Number), slots(rolling.MaxSurge.Number),
 		ms(rolling.MinHealthyTime), ms(backoff.Initial), thousandths, ms(backoff.Max))
+}
+
+func bitIf(bit uint32, isSet bool) uint32 {
+	if isSet {
+		return bit
+	}
+	return 0
 }
 
 // apply requests the steps of a plan, as far as the turn's budget allows. It returns how many slots
@@ -109,6 +113,6 @@ func (w *Work) apply(plan tables.SlotPlanColumns) int {
 	for i, agent := range plan.Agent {
 		starts[i].agent = AgentID(agent)
 	}
-	w.Spend(len(starts))
+	w.Spend(len(starts) + int(plan.Fuel[0]/fuelOfARow))
 	return len(w.start(starts, StartOptions{}))
 }

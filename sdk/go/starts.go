@@ -6,12 +6,21 @@ import (
 	"maps"
 	"slices"
 
+	"github.com/kelson/kelson/sdk/go/internal/generated/outcome"
 	"github.com/kelson/kelson/sdk/go/internal/generated/tables"
 )
 
 const (
 	lastSlot    = 1_000_000
 	mostChoices = 64
+	// pinned marks the keys of demand that is pinned to one agent.
+	pinned = 1 << 52
+)
+
+// The bits of the options of outcome.add-demand.
+const (
+	demandPack = 1 << iota
+	demandSparing
 )
 
 // StartOptions says how tasks are started; a [Demand] builds them. Calls of one look for the same
@@ -195,15 +204,6 @@ func (w *Work) start(starts []start, options StartOptions) (waiting []int) {
 
 // startOn launches what it can on one agent or any, and asks for room for the rest.
 func (w *Work) startOn(agent AgentID, slots []int, options *StartOptions) (waiting []int) {
-	row := demand{
-		workload:   w.ID,
-		generation: options.Generation,
-		agent:      agent,
-		choices:    uint32(min(max(options.Choices, 0), mostChoices)),
-		priority:   options.Priority,
-		isPacked:   w.Template.IsPacked,
-		isSparing:  options.Sparing,
-	}
 	// gang are the launches that must all be made, or none.
 	var gang []launch
 	if together := options.Together; together != nil {
@@ -211,7 +211,6 @@ func (w *Work) startOn(agent AgentID, slots []int, options *StartOptions) (waiti
 		if together.Min > 0 {
 			least = min(least, together.Min)
 		}
-		row.together, row.until = uint32(least), max(together.Until, 0)
 		for _, slot := range slots[:least] {
 			gang = append(gang, w.newLaunch(slot, options))
 		}
@@ -225,14 +224,22 @@ func (w *Work) startOn(agent AgentID, slots []int, options *StartOptions) (waiti
 	if p := w.placerFor(options.Generation, agent); p != nil {
 		waiting = w.launchAll(p, slots, gang, options)
 	}
-	if row.count = uint32(len(waiting)); row.count > 0 {
-		if i, ok := slices.BinarySearchFunc(w.memo.demand, row, compareDemand); ok {
-			w.memo.demand[i].count += row.count
-		} else {
-			w.memo.demand = slices.Insert(w.memo.demand, i, row)
-		}
+	if len(waiting) > 0 {
+		w.addDemand(agent, len(waiting), len(gang), options)
 	}
 	return waiting
+}
+
+// addDemand requests offers for count tasks, of which gang must start together.
+func (w *Work) addDemand(agent AgentID, count, gang int, options *StartOptions) {
+	var until Time
+	if options.Together != nil {
+		until = max(options.Together.Until, 0)
+	}
+	bits := bitIf(demandPack, w.Template.IsPacked) | bitIf(demandSparing, options.Sparing)
+	choices := min(max(options.Choices, 0), mostChoices)
+	outcome.AddDemand(uint64(w.ID), options.Generation, 0, []uint32{uint32(agent)},
+		[]uint32{uint32(count)}, bits, options.Priority, uint32(choices), uint32(gang), uint64(until))
 }
 
 // placerFor returns nil where nothing is offered.

@@ -68,7 +68,6 @@ type memo struct {
 	status Status
 	// statusOf is the generation that the status is about; 0: there is no status.
 	statusOf uint64
-	demand   []demand
 	alarms   [2]alarmTime
 }
 
@@ -217,7 +216,7 @@ func (t *turn) follow(r *record, after memo) {
 			outcome.SetStatus(0, id, generation, health, rollout, s.Reason, s.Message)
 		})
 	}
-	t.demand.follow(before.demand, after.demand)
+	t.out.tended = append(t.out.tended, uint64(r.id))
 	for by, alarms := range t.tending.alarms {
 		was, is := before.alarms[by], after.alarms[by]
 		if was.isSet && was != is {

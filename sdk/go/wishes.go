@@ -56,6 +56,8 @@ type wishes struct {
 	groups               uint32
 	// named are the tasks that are ended or forgotten in another group than 0.
 	named map[TaskID]bool
+	// tended are the workloads whose demand this turn replaces.
+	tended []uint64
 
 	unsent
 	// alarms are by cluster time and by wall time.
@@ -198,6 +200,7 @@ func (w *wishes) send() {
 // flush ends the turn.
 func (w *wishes) flush() {
 	w.send()
+	outcome.SyncDemand(w.tended)
 	if alarm := w.alarms[byCluster]; alarm.isSet {
 		outcome.WakeAt(uint64(alarm.at))
 	}

@@ -130,7 +130,6 @@ typedef struct {
     kelson_status status;
     uint64_t status_generation;
     kl_arena of_status;
-    kl_tree demand;     // By generation and the only agent that will do.
     uint64_t alarms[2]; // By cluster time and by wall time; 0: none.
 } kl_workload;
 
@@ -203,13 +202,6 @@ typedef struct {
     uint32_t operations, operations_left, writes_left;
 } kl_account;
 
-typedef struct {
-    uint64_t key, workload, generation, until;
-    uint32_t count, agent, choices, together;
-    int32_t priority;
-    bool is_packed, is_sparing;
-} kl_demand;
-
 // From here on keys are of demand that one agent alone will do for.
 #define KL_PINNED (UINT64_C(1) << 52)
 
@@ -234,11 +226,8 @@ void kl_wish_for(kl_wish wish);
 void kl_write(const char *key, const char *value);
 // Hands over a write that is counted already.
 void kl_send_write(const char *key, const char *value);
-// Replaces the row with this key; one for no task ends it.
-void kl_change_demand(kl_demand row);
-// Hands over the wishes so far; `kl_flush` does so with demand too.
+// Hands over the wishes so far.
 void kl_send_wishes(void);
-void kl_flush(void);
 
 // ---- work.c -------------------------------------------------------------------------------------
 
@@ -263,7 +252,6 @@ typedef struct {
     kl_offer *offers; // Made of the runs when tasks are to start.
     size_t run_count, offer_count;
     kelson_status status; // Said where its reason is not NULL.
-    kl_tree demand;
     uint64_t alarms[2];
     kelson_text problems;
     size_t problem_count;

@@ -1,4 +1,4 @@
-// What a turn may still say, what it wishes for, and how that and the seat's demand cross.
+// What a turn may still say, what it wishes for, and how that crosses.
 #include "internal.h"
 
 enum {
@@ -14,8 +14,6 @@ enum {
     OWN_WRITES = 2,
     // The host cuts texts for people, and counts what is left.
     TEXT_BYTES = 1024,
-    // A demand of at most this many rows is stated anew whole where it has changed.
-    SMALL_DEMAND = 100,
 };
 
 // In the order of `outcome.prices`.
@@ -136,110 +134,6 @@ void kl_wish_for(kl_wish wish) {
     *(kl_wish *)kl_push(&kl_lasting, &wishes, sizeof wish) = wish;
 }
 
-// ---- Demand -------------------------------------------------------------------------------------
-
-typedef struct {
-    kl_demand row; // For no task: the kernel holds it, and is to be told that it has ended.
-    bool is_held;
-} stated_row;
-
-// All rows, and those of which the kernel may hold something else; by key.
-static kl_tree stated, touched;
-static size_t wanted_rows;
-// Whether this instance has stated the whole demand; until then the kernel holds that of another.
-static bool is_stated;
-
-static void drop_row(uint64_t key) {
-    kl_remove(&touched, key, 0);
-    free(kl_remove(&stated, key, 0));
-}
-
-void kl_change_demand(kl_demand row) {
-    kl_node *node = kl_put(&stated, row.key, 0);
-    stated_row *it = node->value ? node->value : (node->value = kl_new(sizeof *it));
-    wanted_rows = wanted_rows + (row.count > 0) - (it->row.count > 0);
-    it->row = row;
-    if (row.count || it->is_held) kl_put(&touched, row.key, 0)->value = it;
-    else drop_row(row.key);
-}
-
-static uint64_t price_of_row(const kl_demand *row) {
-    return prices[PRICE_DEMAND] + (row->together ? prices[PRICE_WRITE] : 0);
-}
-
-// Says what holds of some rows beside their columns.
-static void say_beforehand(const kl_demand *rows, size_t count) {
-    KL_COLUMN(u64, pinned, count);
-    KL_COLUMN(u32, agent, count);
-    for (size_t place = 0; place < count; place++) {
-        kl_demand row = rows[place];
-        framework_list_u64_t key = {&row.key, 1}, until = {&row.until, 1};
-        framework_list_u32_t most = {&row.choices, 1}, min = {&row.together, 1};
-        if (row.agent) KL_ADD(pinned, row.key), KL_ADD(agent, row.agent);
-        if (row.choices) kelson_scheduler_outcome_demand_choices(&key, &most);
-        if (row.together) kelson_scheduler_outcome_demand_together(&key, &min, &until);
-        if (row.is_sparing) kelson_scheduler_outcome_demand_sparing(&key);
-    }
-    if (pinned.len) kelson_scheduler_outcome_demand_agent(&pinned, &agent);
-}
-
-static void say_demand(const kl_demand *rows, size_t size, bool is_whole) {
-    KL_COLUMN(u64, key, size);
-    KL_COLUMN(u64, workload, size);
-    KL_COLUMN(u64, generation, size);
-    KL_COLUMN(u32, template, size);
-    KL_COLUMN(u32, count, size);
-    KL_COLUMN(u32, placement, size);
-    KL_COLUMN(s32, priority, size);
-    for (size_t place = 0; place < size; place++) {
-        KL_ADD(key, rows[place].key);
-        KL_ADD(workload, rows[place].workload);
-        KL_ADD(generation, rows[place].generation);
-        KL_ADD(template, 0);
-        KL_ADD(count, rows[place].count);
-        KL_ADD(placement, rows[place].is_packed);
-        KL_ADD(priority, rows[place].priority);
-    }
-    say_beforehand(rows, size);
-    (is_whole ? kelson_scheduler_outcome_demand : kelson_scheduler_outcome_change_demand)(
-        &key, &workload, &generation, &template, &count, &placement, &priority);
-}
-
-static bool fits_whole(void) {
-    if (wanted_rows > SMALL_DEMAND) return false;
-    uint64_t bytes = 0;
-    for (kl_node **node = kl_nodes(&stated); *node; node++) {
-        const stated_row *it = (*node)->value;
-        if (it->row.count) bytes += price_of_row(&it->row);
-    }
-    return bytes <= kl_turn.bytes_left;
-}
-
-// Sends what the kernel does not hold yet, as far as the turn has room.
-static void send_demand(void) {
-    if (is_stated && !touched.count) return;
-    bool is_whole = !is_stated || fits_whole();
-    kl_list rows = {0};
-    // Those that end come first.
-    for (int is_wanted = 0; is_wanted <= 1; is_wanted++) {
-        for (kl_node **node = kl_nodes(is_whole ? &stated : &touched); *node; node++) {
-            stated_row *it = (*node)->value;
-            if ((it->row.count > 0) != is_wanted) continue;
-            if (is_wanted || !is_whole) {
-                if (kl_turn.bytes_left < price_of_row(&it->row)) break;
-                kl_turn.bytes_left -= price_of_row(&it->row);
-                *KL_PUSH(&rows, kl_demand) = it->row;
-            }
-            it->is_held = true;
-            if (is_wanted) kl_remove(&touched, it->row.key, 0);
-            else drop_row(it->row.key);
-        }
-    }
-    if (is_whole || rows.count) say_demand(rows.items, rows.count, is_whole);
-    is_stated = true;
-    if (touched.count) kelson_scheduler_outcome_wake_at(kl_call.now);
-}
-
 // ---- Wishes -------------------------------------------------------------------------------------
 
 #define EACH_WISH(wish)                                                                            \
@@ -321,9 +215,4 @@ void kl_send_wishes(void) {
     send_kills_or_forgets(KL_FORGET);
     for (kl_wish_type type = KL_STATUS; type <= KL_SEND; type++) send_each(type);
     kl_turn.wishes = 0;
-}
-
-void kl_flush(void) {
-    send_demand();
-    kl_send_wishes();
 }

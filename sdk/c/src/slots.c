@@ -6,6 +6,8 @@ enum {
     STEADY = 60000,
     // The `action` of a plan that is not a reason to kill.
     FORGET = 4,
+    // Converts fuel to the unit of `kelson_spend`.
+    FUEL_OF_A_ROW = 6000,
 };
 
 // Bits of the plan's `options`.
@@ -89,7 +91,7 @@ static size_t apply(const kelson_work *work, const slot_plan *plan) {
         starts[row].slot = plan->slot.ptr[row];
         if (plan->agent.len) starts[row].agent = plan->agent.ptr[row];
     }
-    kelson_spend(plan->slot.len);
+    kelson_spend(plan->slot.len + (size_t)(plan->fuel.ptr[0] / FUEL_OF_A_ROW));
     return kelson_start(work, starts, plan->slot.len, NULL).count;
 }
 

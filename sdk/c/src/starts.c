@@ -1,6 +1,9 @@
 // From slots that want a task to launches and demand.
 #include "internal.h"
 
+// Bits of the `options` of `outcome.add-demand`.
+enum { PACK = 1, SPARING = 2 };
+
 // A slot that waits, with the only agent that will do for it.
 typedef struct {
     kelson_slot start;
@@ -128,24 +131,12 @@ static size_t launch(const kelson_work *work, const waiting *slots, size_t count
     return 0;
 }
 
-static void want(const kelson_work *work, uint64_t generation, uint32_t agent, size_t count,
-                 const kelson_start_options *options) {
-    kl_node *node = kl_put(&kl_this.demand, generation, agent);
-    if (!node->value) {
-        node->value = kl_new(sizeof(kl_demand));
-        *(kl_demand *)node->value = (kl_demand){
-            .workload = work->id,
-            .generation = generation,
-            .agent = agent,
-            .is_packed = work->is_packed,
-            .choices = options->choices,
-            .together = options->together,
-            .until = options->together ? options->hold_until : 0,
-            .is_sparing = options->is_sparing,
-            .priority = options->priority,
-        };
-    }
-    ((kl_demand *)node->value)->count += count;
+static void add_demand(const kelson_work *work, uint64_t generation, framework_list_u32_t *agents,
+                       framework_list_u32_t *counts, const kelson_start_options *options) {
+    uint32_t bits = (work->is_packed ? PACK : 0) | (options->is_sparing ? SPARING : 0);
+    kelson_scheduler_outcome_add_demand(work->id, generation, 0, agents, counts, bits,
+                                        options->priority, options->choices, options->together,
+                                        options->hold_until);
 }
 
 static int by_agent(const void *one, const void *other) {
@@ -188,6 +179,8 @@ kelson_unmet kelson_start(const kelson_work *work, const kelson_slot *slots, siz
     if (ready && kl_this.run_count && !kl_this.offers)
         kl_this.offers = kl_offers_of(kl_this.runs, kl_this.run_count, &kl_this.offer_count);
 
+    KL_COLUMN(u32, agents, ready);
+    KL_COLUMN(u32, counts, ready);
     for (size_t next = 0, end = 0, offer = 0; next < ready;) {
         uint32_t agent = queue[next].start.agent;
         while (end < ready && queue[end].start.agent == agent) end++;
@@ -198,8 +191,9 @@ kelson_unmet kelson_start(const kelson_work *work, const kelson_slot *slots, siz
             kl_offer *offers = kl_this.offers + first;
             next += launch(work, queue + next, end - next, offers, offer - first, options);
         }
-        if (next < end) want(work, generation, agent, end - next, options);
+        if (next < end) KL_ADD(agents, agent), KL_ADD(counts, (uint32_t)(end - next));
         while (next < end) left[unmet.count++] = queue[next++].start.slot;
     }
+    if (agents.len) add_demand(work, generation, &agents, &counts, options);
     return unmet;
 }

@@ -7,8 +7,6 @@
 // nothing, and none starves.
 #include "internal.h"
 
-enum { GENERATION_BITS = 10 };
-
 // Where the seat's state has the workload that was tended last, while there is no room for all.
 #define PLACE "place"
 
@@ -36,38 +34,6 @@ static void follow_status(kl_workload *workload) {
     now.message = kl_copy(&workload->of_status, now.message, strlen(now.message));
     workload->status = now;
     workload->status_generation = workload->row.generation;
-}
-
-static uint64_t new_key(const kl_demand *row) {
-    static uint64_t pinned;
-    if (row->agent) return KL_PINNED | ++pinned;
-    return row->workload << GENERATION_BITS | (row->generation & ((1 << GENERATION_BITS) - 1));
-}
-
-static bool is_same(const kl_demand *a, const kl_demand *b) {
-    return a->count == b->count && a->choices == b->choices && a->together == b->together &&
-           a->until == b->until && a->priority == b->priority && a->is_packed == b->is_packed &&
-           a->is_sparing == b->is_sparing;
-}
-
-static void follow_demand(kl_workload *workload) {
-    // Those that end go first, since a new row may get the same key.
-    for (kl_node **node = kl_nodes(&workload->demand); *node; node++) {
-        kl_demand *known = (*node)->value;
-        kl_demand *row = kl_get(&kl_this.demand, (*node)->key, (*node)->subkey);
-        if (row) row->key = known->key;
-        else known->count = 0;
-        if (!row || !is_same(row, known)) kl_change_demand(row ? *row : *known);
-        free(known);
-    }
-    for (kl_node **node = kl_nodes(&kl_this.demand); *node; node++) {
-        kl_demand *row = (*node)->value;
-        if (row->key) continue;
-        row->key = new_key(row);
-        kl_change_demand(*row);
-    }
-    kl_clear(&workload->demand);
-    workload->demand = kl_this.demand;
 }
 
 static void follow_alarms(kl_workload *workload) {
@@ -114,7 +80,6 @@ static size_t visit(kl_workload *workload, const kl_run *runs, size_t run_count)
     if (kl_this.is_cut) kl_put(&kl_pending, id, 0);
     if (kl_turn.bytes_left != bytes) kl_put(&asked, id, 0);
     follow_status(workload);
-    follow_demand(workload);
     follow_alarms(workload);
     size_t rows = KL_ROWS_OF_A_WORKLOAD + kl_this.rows;
     kl_this = (kl_visit){0};
@@ -129,6 +94,7 @@ static size_t visit(kl_workload *workload, const kl_run *runs, size_t run_count)
 typedef struct {
     size_t rows;
     bool is_cut;
+    kl_list tended; // The workloads whose demand it replaces.
 } progress;
 
 // Returns whether there was room.
@@ -137,9 +103,13 @@ static bool try_visit(progress *turn, uint64_t id, const kl_run *runs, size_t ru
     // A large one waits for a turn that has the fuel.
     bool is_large = known && turn->rows && turn->rows + known->tasks.count > 2 * KL_ROWS;
     turn->is_cut = turn->is_cut || turn->rows >= KL_ROWS || is_large || !kl_has_room_for_work(0);
-    if (turn->is_cut) kl_put(&kl_pending, id, 0);
-    else turn->rows += visit(kl_workload_of(id), runs, run_count);
-    return !turn->is_cut;
+    if (turn->is_cut) {
+        kl_put(&kl_pending, id, 0);
+        return false;
+    }
+    turn->rows += visit(kl_workload_of(id), runs, run_count);
+    *KL_PUSH(&turn->tended, uint64_t) = id;
+    return true;
 }
 
 static void begin_instance(void) {
@@ -215,7 +185,9 @@ void kl_take_turn(void) {
     follow_config();
     find_due();
     visit_all(&turn);
-    kl_flush();
+    kl_send_wishes();
+    framework_list_u64_t tended = {turn.tended.items, turn.tended.count};
+    kelson_scheduler_outcome_sync_demand(&tended);
     if (kl_pending.count) kelson_scheduler_outcome_wake_at(kl_call.now);
     if (alarms[0].count) kelson_scheduler_outcome_wake_at(kl_first(&alarms[0])->key);
     if (alarms[1].count) kelson_scheduler_outcome_wake_at_wall(kl_first(&alarms[1])->key);

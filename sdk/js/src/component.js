@@ -31,6 +31,8 @@ const treaty = {
   outcome: {
     ...outcome,
     demandAgent: (keys, agents) => outcome.demandAgent(keys, new Uint32Array(agents)),
+    addDemand: (workload, generation, tag, agents, ...rest) =>
+      outcome.addDemand(workload, generation, tag, new Uint32Array(agents), ...rest),
   },
   state: {
     ...state,

@@ -1,6 +1,5 @@
 // One look at one workload: what it is given, and what it leaves behind.
 
-import type { Row } from "./stated.js";
 import type { Offer, Run } from "./offers.js";
 import type { Workload } from "./rows.js";
 import type { Status, Template } from "./types.js";
@@ -12,11 +11,17 @@ export interface Known {
   template: Template;
 }
 
+/** The arguments of `outcome.add-demand` that the rows of one `Work.start` share. */
+export type Terms = Record<
+  "workload" | "generation" | "tag" | "options" | "priority" | "choices" | "min" | "until",
+  number
+>;
+
 /** What a workload has asked for. Most ask for little, and a field that is absent costs nothing. */
 export interface Memo {
   known?: Known;
   status?: Required<Status> & { generation: number };
-  demand?: Map<string, Row>;
+  demand?: { terms: Terms; agents: number[]; counts: number[] }[];
   wakeAt?: number;
   wakeAtWall?: number;
   /** What it has read of others. */

@@ -1,11 +1,15 @@
 // The offers of a turn, which stay columns until tasks are to start from them.
 
 import { FUEL } from "./fuel.js";
-import { nameOfOffer } from "./stated.js";
 
 /** @import { Context } from "./context.js" */
 /** @import { ById, Ids } from "./ids.js" */
 /** @import { Tables } from "./treaty.js" */
+
+/** A demand key ends in one of this many tags. */
+const TAGS = 8;
+/** The first key of demand that is pinned to one agent. */
+const PINNED = 2 ** 52;
 
 /**
  * Room for `count` tasks of a row of demand on one agent.
@@ -58,6 +62,16 @@ export function roomOf(runs) {
 }
 
 /**
+ * Names a demand row among those of its workload.
+ * @param {number} generation
+ * @param {number} tag
+ * @param {number} agent 0 for any.
+ */
+export function nameOf(generation, tag, agent) {
+  return `${generation}/${tag}/${agent}`;
+}
+
+/**
  * Makes the offers, by the name of the row of demand that they answer.
  * @param {Run[]} runs
  */
@@ -67,7 +81,8 @@ export function offersOf(runs) {
   for (const { page, from, to } of runs) {
     const { offer, key, agent, count } = page.columns();
     for (let row = from; row < to; row++) {
-      const name = nameOfOffer(page.generation[row], key[row], agent[row]);
+      const only = key[row] >= PINNED ? agent[row] : 0;
+      const name = nameOf(page.generation[row], key[row] % TAGS, only);
       const one = { id: offer[row], agent: agent[row], count: count[row] };
       const others = offers.get(name);
       if (others) others.push(one);

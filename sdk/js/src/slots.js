@@ -102,7 +102,7 @@ export class Slots {
     return work.separately(() => {
       const { treaty, cluster } = contextOf(work);
       const plan = this.#plan(work);
-      work.spend((plan.task.length + plan.slot.length) * FUEL.slot);
+      work.spend(plan.fuel[0] + (plan.task.length + plan.slot.length) * FUEL.slot);
       for (let row = 0; row < plan.task.length; row++) {
         const task = /** @type {Task} */ (cluster.tasks[plan.task[row]]);
         const action = plan.action[row];

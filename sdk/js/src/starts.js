@@ -1,19 +1,17 @@
 // From slots that want a task to launches and demand.
 
-import { MANNER, nameOf } from "./stated.js";
 import { UserError, whole } from "./errors.js";
 import { FUEL } from "./fuel.js";
 import { ascending } from "./ids.js";
-import { offersOf } from "./offers.js";
+import { nameOf, offersOf } from "./offers.js";
 import { place } from "./place.js";
 import { byteLength, sentence } from "./quantity.js";
 import { PRICE } from "./turn.js";
 
 /** @import { Context } from "./context.js" */
-/** @import { Terms } from "./stated.js" */
 /** @import { ById, Ids } from "./ids.js" */
 /** @import { Offer } from "./offers.js" */
-/** @import { Look } from "./look.js" */
+/** @import { Look, Terms } from "./look.js" */
 /** @import { Extras } from "./turn.js" */
 /** @import { Start, Started, StartOptions } from "./types.js" */
 
@@ -23,6 +21,10 @@ const LAST_AGENT = 2 ** 32 - 1;
 const MOST_TOGETHER = 1000;
 /** and for so many agents that alone will do; the others are asked for as those get their tasks. */
 const MOST_PINNED = 250;
+/** Bits of the `options` of `outcome.add-demand`. */
+const [PACK, SPARING] = [1, 2];
+/** Bits of a demand's tag: tasks that differ in these have rows of their own. */
+const TAG = { sparing: 1, choosing: 2, together: 4 };
 /** @type {Extras} */
 const NO_EXTRAS = { variables: [], sizes: [], bytes: 0 };
 
@@ -69,20 +71,35 @@ export function start(context, look, starts, options) {
   }
   context.spent += starts.length * FUEL.slot;
 
+  /** @type {{ agents: number[], counts: number[] }} */
+  const unmet = { agents: [], counts: [] };
   for (const agent of ascending(agents)) {
     const slots = /** @type {number[]} */ (slotsOn[agent]);
-    const name = nameOf(generation, terms.manner, whole("an agent", agent, LAST_AGENT));
+    const name = nameOf(generation, terms.tag, whole("an agent", agent, LAST_AGENT));
     const offers = look.offers && (look.offersByName ??= offersOf(look.offers)).get(name);
     const launched = offers ? launch(context, look, slots, agent, offers, terms, options) : 0;
     slots.forEach((slot, at) => (at < launched ? result.started : result.waiting).push(slot));
     context.spent += FUEL.demand;
     if (launched === slots.length) continue;
-    const demand = (look.demand ??= new Map());
-    const row = demand.get(name) ?? { key: 0, terms, agent, count: 0 };
-    row.count += slots.length - launched;
-    demand.set(name, row);
+    unmet.agents.push(agent);
+    unmet.counts.push(slots.length - launched);
   }
+  if (unmet.agents.length > 0) (look.demand ??= []).push({ terms, ...unmet });
   return result;
+}
+
+/**
+ * Passes a look's demand to the host, once the look cannot be undone.
+ * @param {Context} context
+ * @param {NonNullable<Look["demand"]>} demand
+ */
+export function addDemand({ treaty }, demand) {
+  for (const { terms, agents, counts } of demand) {
+    const { workload, generation, tag, options, priority, choices, min, until } = terms;
+    treaty.outcome.addDemand(
+      workload, generation, tag, agents, counts, options, priority, choices, min, until,
+    );
+  }
 }
 
 /**
@@ -115,11 +132,11 @@ function termsOf({ workload, known }, count, options) {
   return {
     workload: workload.id,
     generation: whole("generation", generation),
-    manner:
-      (options.sparing ? MANNER.sparing : 0) |
-      (choices > 0 ? MANNER.choosing : 0) |
-      (together ? MANNER.together : 0),
-    placement: known.template.placement === "pack" ? 1 : 0,
+    tag:
+      (options.sparing ? TAG.sparing : 0) |
+      (choices > 0 ? TAG.choosing : 0) |
+      (together ? TAG.together : 0),
+    options: (known.template.placement === "pack" ? PACK : 0) | (options.sparing ? SPARING : 0),
     priority: whole("priority", priority, 2 ** 31 - 1, -(2 ** 31)),
     choices: whole("choices", choices, 64),
     min: together ? whole("together.min", min, MOST_TOGETHER, 1) : 0,

@@ -3,11 +3,11 @@
 
 import { Alarms } from "./alarms.js";
 import { STATE_FULL } from "./errors.js";
-import { Stated } from "./stated.js";
 import { FUEL } from "./fuel.js";
 import { ascending, partitionPoint } from "./ids.js";
 import { findOffers, roomOf } from "./offers.js";
 import { byteLength, sentence } from "./quantity.js";
+import { addDemand } from "./starts.js";
 import { PRICE } from "./turn.js";
 import { TOPIC, Watchers } from "./watchers.js";
 import { HEALTHS, ROLLOUTS } from "./work.js";
@@ -66,7 +66,8 @@ export class Tending {
   #hasLooked = false;
   /** Launch nothing until the state has room for so many bytes. @type {Map<string, number>} */
   #cramped = new Map();
-  #demand = new Stated();
+  /** The workloads whose demand this turn replaces. @type {number[]} */
+  #tended = [];
   #watchers = new Watchers();
   #byCluster = new Alarms();
   #byWall = new Alarms();
@@ -160,10 +161,10 @@ export class Tending {
       const left = context.treaty.state.bytesLeft();
       for (const [id, needed] of this.#cramped) if (needed <= left) this.stir(+id);
     }
-    const isDemandLeft = this.#demand.send(outcome, turn);
     turn.flush();
-    const isAtOnce =
-      isMoreToDo || isDemandLeft || stop !== undefined || Object.values(this.#pending).length > 0;
+    outcome.syncDemand(this.#tended);
+    this.#tended = [];
+    const isAtOnce = isMoreToDo || stop !== undefined || Object.values(this.#pending).length > 0;
     const at = Math.min(isAtOnce ? context.now : Infinity, this.#byCluster.next ?? Infinity);
     if (at < Infinity) outcome.wakeAt(at);
     const byWall = this.#byWall.next;
@@ -269,7 +270,11 @@ export class Tending {
     const stirred = this.endStep(context);
     if (after.topics) this.#watchers.follow(id, [], after.topics);
     if (!turn.isCut) delete this.#pending[id];
-    this.#demand.follow(before.demand, after.demand);
+    if (after.demand) {
+      addDemand(context, after.demand);
+      after.demand = undefined;
+    }
+    this.#tended.push(id);
     this.#byCluster.follow(id, before.wakeAt, after.wakeAt);
     this.#byWall.follow(id, before.wakeAtWall, after.wakeAtWall);
     if (workload) {

@@ -38,7 +38,7 @@ export interface Tables {
   slotPlan(
     workload: number, count: number, options: number, maxUnavailable: number, maxSurge: number,
     minHealthy: number, backoffInitial: number, backoffFactor: number, backoffMax: number,
-  ): Columns<"task" | "action" | "slot" | "agent" | "wakeAt">;
+  ): Columns<"task" | "action" | "slot" | "agent" | "wakeAt" | "fuel">;
   slotStatus(
     workload: number, waiting: number, shape: string,
   ): Columns<"health" | "rollout" | "healthy" | "stale", "reason" | "message">;
@@ -80,6 +80,11 @@ export interface Outcome {
   demandChoices(key: number[], most: number[]): void;
   demandTogether(key: number[], min: number[], until: number[]): void;
   demandSparing(key: number[]): void;
+  addDemand(
+    workload: number, generation: number, tag: number, agent: number[], count: number[],
+    options: number, priority: number, choices: number, min: number, until: number,
+  ): void;
+  syncDemand(workload: number[]): void;
   bytesLeft(): number;
   operationsLeft(): number;
   prices(): number[];

@@ -5,7 +5,8 @@ from collections import defaultdict
 from functools import cached_property
 from typing import Any
 
-from ._stated import PINNED
+# The first key of demand that is pinned to one agent.
+_PINNED = 1 << 52
 
 # Id, agent and count of the offers for one workload, by generation and the only agent that will
 # do, or 0.
@@ -33,7 +34,7 @@ class Offered:
         offers: Offers = defaultdict(list)
         for generation, key, offer in zip(generations, keys, zip(*cells)):
             # An offer is taken for what it is, whichever instance has asked for it.
-            offers[generation, offer[1] if key >= PINNED else 0].append(offer)
+            offers[generation, offer[1] if key >= _PINNED else 0].append(offer)
         return offers
 
     @cached_property

@@ -170,7 +170,7 @@ def _u32(number: int) -> int:
 
 def _apply(plan: Any, work: Work, how: _How) -> int:
     """Requests the steps of a plan, as far as the turn's budget allows. Returns how many wait."""
-    work.spend(_FUEL_OF_A_STEP * (len(plan.task) + len(plan.slot)))
+    work.spend(plan.fuel[0] + _FUEL_OF_A_STEP * (len(plan.task) + len(plan.slot)))
     tasks = work.seat._cluster.tasks
     for task, action in zip(plan.task, plan.action):
         if action == _FORGET:

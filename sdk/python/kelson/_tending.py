@@ -14,7 +14,6 @@ from ._offers import Offered
 from ._rows import Health, KillReason, Operation, Rollout, Workload
 from ._seat import EPOCH, PAGE_ROWS, Seat
 from ._slots import clear
-from ._stated import Stated
 from ._template import Template, read_template
 from ._turn import FUEL, STATE_FULL, STATUS, StateFull, Turn, size
 from ._work import KEPT, Wishes, Work
@@ -79,7 +78,6 @@ class Tending:
         self._cramped: dict[int, int] = {}
         self._known: dict[int, Known] = {}
         self._wishes: dict[int, Wishes] = {}
-        self._demand = Stated()
         self._alarms, self._wall_alarms = _Alarms(), _Alarms()
         self._last = 0
 
@@ -141,7 +139,7 @@ class Tending:
         self._keep_place(last if is_cut else 0, turn)
         if self._cramped and (left := seat.state_left()) >= min(self._cramped.values()):
             pending.update(it for it, needed in self._cramped.items() if needed <= left)
-        if self._demand.send(turn) or pending or (has_more and turn.bytes_left != bytes_before):
+        if pending or (has_more and turn.bytes_left != bytes_before):
             outcome.wake_at(seat.now)
         if self._alarms.times:
             outcome.wake_at(self._alarms.times[0][0])
@@ -206,7 +204,7 @@ class Tending:
             if isinstance(refused, StateFull):
                 self._cramped[work.row.id] = refused.needed
             why = str(refused)
-            work._wishes.demand.clear()
+            work._demand.clear()
             work._is_cut = False
         _give_up(work, why)
         return True
@@ -238,17 +236,18 @@ class Tending:
     def _follow(self, work: Work) -> None:
         """Says what a workload wants otherwise than before."""
         workload, after = work.row.id, work._wishes
-        before = self._wishes.pop(workload, None) or Wishes({})
+        before = self._wishes.pop(workload, None) or Wishes()
         if after.status is None:
             after.status = before.status
         elif after.status != before.status:
             texts = size(after.status[3] + after.status[4])
             work._turn.say(STATUS, (0, workload, *after.status), texts)
-        work._is_cut |= not self._demand.follow(workload, before.demand, after.demand, work._turn)
-        after.demand = before.demand
+        for arguments in work._demand:
+            work._turn.host.outcome.add_demand(*arguments)
+        work._turn.tended.append(workload)
         self._alarms.move(workload, before.alarm, after.alarm)
         self._wall_alarms.move(workload, before.wall_alarm, after.wall_alarm)
-        if after.demand or not work.row.is_gone:
+        if not work.row.is_gone:
             self._wishes[workload] = after
 
     def _keep_place(self, last: int, turn: Turn) -> None:

@@ -66,6 +66,8 @@ class Turn:
         self.prices = [*prices, prices[NOTE], prices[NOTE]]
         # The writes of the attempt that goes on; None deletes.
         self.writes: dict[str, bytes | None] = {}
+        # The workloads whose demand this turn replaces.
+        self.tended: list[int] = []
         self._said: list[tuple[int, tuple[Any, ...]]] = []
         self._groups = 0
         # The tasks that are ended or forgotten in another group than 0.
@@ -187,7 +189,7 @@ class Turn:
         return fits
 
     def flush(self) -> None:
-        """Hands all operations to the kernel.
+        """Hands all operations to the kernel, and then the demand.
 
         Launches go before forgets, so that the kernel still sees what a slot has been through when
         it counts attempts.
@@ -216,6 +218,7 @@ class Turn:
             outcome.reply(*row)
         for row in said[SEND]:
             outcome.send(*row)
+        outcome.sync_demand(self.tended)
 
 
 def hand_over(function: Callable[..., None], rows: list[tuple[Any, ...]]) -> None:

@@ -16,7 +16,6 @@ from ._offers import Offered, Offers
 from ._rows import NOT_LIVE, STOP_ASKED, Health, KillReason, Refusal, Rollout, Task, Workload
 from ._seat import EPOCH, Seat, natural, read_kept
 from ._starts import Choices, Offer, Started, Together, Variables, choose, place
-from ._stated import Terms, Wanted
 from ._template import Template
 from ._turn import FORGET, GOOD, KILL, LAUNCH, NOTE, QUARANTINE, SEND, WRITE, Turn, size
 
@@ -30,6 +29,9 @@ _FUEL_OF_AN_OFFER = 20_000
 _FUEL_OF_A_PLACE = 40_000
 _FUEL_OF_A_PAIR = 10_000
 _FUEL_OF_A_ROW = 5000
+_FUEL_OF_A_DEMAND = 50_000
+# Bits of the `options` of `outcome.add-demand`.
+_PACK, _SPARING = 1, 2
 
 # Generation, health, rollout, reason and message, as `outcome.set-status` takes them.
 Status = tuple[int, int, int, str, str]
@@ -164,7 +166,6 @@ class Change(View):
 class Wishes:
     """What a workload has asked for when it was last looked at, beyond that turn."""
 
-    demand: Wanted
     status: Status | None = None
     alarm: int | None = None
     wall_alarm: int | None = None
@@ -189,7 +190,9 @@ class Work(Change):
     ) -> None:
         super().__init__(seat, row, template, turn)
         self._offered, self._refused = offered, refused
-        self._wishes = Wishes({})
+        self._wishes = Wishes()
+        # The arguments of each `outcome.add-demand`, deferred because the look may be undone.
+        self._demand: list[tuple[object, ...]] = []
         self._is_cut = False
         self._is_per_agent = False
 
@@ -287,7 +290,7 @@ class Work(Change):
         """Starts slots by the only agent that will do for them, or 0."""
         launched: list[int] = []
         waiting: list[int] = []
-        generation, demand = how.generation, self._wishes.demand
+        generation = how.generation
         if by_agent and (self.template.has_volumes or generation != self.row.generation):
             by_agent = self._at_home(by_agent, generation, waiting)
         if not by_agent:
@@ -301,11 +304,10 @@ class Work(Change):
             if self._is_cut:
                 break
         waiting += chain.from_iterable(rest.values())
-        terms = how.terms(self.template)
-        more = {where: (len(slots), terms) for where, slots in rest.items() if slots}
-        for where in more.keys() & demand.keys():
-            more[where] = demand[where][0] + more[where][0], demand[where][1]
-        demand.update(more)
+        if counts := {agent: len(slots) for (_, agent), slots in rest.items() if slots}:
+            self.spend(_FUEL_OF_A_DEMAND)
+            rows = list(counts), list(counts.values())
+            self._demand.append((self.row.id, generation, 0, *rows, *how.terms(self.template)))
         return Started(launched, waiting)
 
     def _at_home(
@@ -388,11 +390,12 @@ class _How:
         turn.fuel += _FUEL_OF_A_PAIR * len(texts)
         return variables, turn.prices[WRITE] * len(texts) + size("".join(texts))
 
-    def terms(self, template: Template) -> Terms:
-        """How the tasks wait that find no room."""
+    def terms(self, template: Template) -> tuple[int, int, int, int, int]:
+        """The arguments of `outcome.add-demand` from `options` on."""
+        options = _PACK * template.is_packed | _SPARING * bool(self.is_sparing)
         most = self.choices.most if self.choices else 0
-        together = (self.together.min, self.together.until) if self.together else None
-        return Terms(int(template.is_packed), self.priority, most, together, self.is_sparing)
+        least, until = (max(self.together.min, 1), self.together.until) if self.together else (0, 0)
+        return options, self.priority, most, least, until
 
 
 def _earlier(alarm: int | None, at: int) -> int:

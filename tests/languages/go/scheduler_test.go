@@ -5,6 +5,7 @@ import (
 	"os"
 	"path/filepath"
 	"regexp"
+	"slices"
 	"strings"
 	"testing"
 
@@ -22,20 +23,30 @@ func pipe(t *testing.T, line string) {
 	t.Setenv("KELSON_BIN", script)
 }
 
+// The SDK uses add-demand and sync-demand instead. The conformance suite calls these.
+var keyedDemand = []string{
+	"outcome.demand", "outcome.change-demand", "outcome.demand-agent", "outcome.demand-choices",
+	"outcome.demand-together", "outcome.demand-sparing",
+}
+
 func TestTheScenarioCallsEachImport(t *testing.T) {
 	lines := filepath.Join(t.TempDir(), "lines")
 	pipe(t, "tee '"+lines+"' | %s")
 	kelsontest.PlayFile(t, framework, "scenarios/treaty.yaml")
 
 	said := read(t, lines)
+	var uncalled []string
 	function := regexp.MustCompile(`(?m)^ +%?([a-z-]+): func`)
 	for _, name := range []string{"tables", "outcome", "state", "clock", "limits", "log"} {
 		wit := read(t, ".kelson/wit/"+name+".wit")
 		for _, match := range function.FindAllStringSubmatch(wit, -1) {
 			if !strings.Contains(said, `"`+name+"."+match[1]+`"`) {
-				t.Errorf("%s.%s is never called", name, match[1])
+				uncalled = append(uncalled, name+"."+match[1])
 			}
 		}
+	}
+	if !slices.Equal(uncalled, keyedDemand) {
+		t.Errorf("never called: %v", uncalled)
 	}
 }
 

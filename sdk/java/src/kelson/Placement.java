@@ -29,8 +29,10 @@ final class Placement {
         }
     }
 
-    /** A demand key is a workload ID above this many bits of an agent ID. */
-    private static final int AGENT_BITS = 24;
+    /** The first key of demand that is pinned to one agent. */
+    private static final long PINNED = 1L << 52;
+    /** A bit of the options of {@code outcome.add-demand}. */
+    private static final int PACK = 1;
 
     private Placement() {}
 
@@ -49,7 +51,8 @@ final class Placement {
                 byAgent.computeIfAbsent(home == null ? 0 : home, it -> new ArrayList<>()).add(slot);
             }
         }
-        Map<Long, List<Offer>> byKey = new HashMap<>();
+        // By the agent to which their demand is pinned, or 0.
+        Map<Integer, List<Offer>> offersFor = new HashMap<>();
         Map<Integer, Integer> loads = new HashMap<>();
         for (Task task : offers.isEmpty() ? List.<Task>of() : work.tasks()) {
             if (task.isLive()) loads.merge(task.agent(), 1, (a, b) -> a + b);
@@ -57,20 +60,19 @@ final class Placement {
         for (Offer offer : offers) {
             if (offer.generation != work.generation() || offer.count == 0) continue;
             offer.load = loads.getOrDefault(offer.agent, 0);
-            byKey.computeIfAbsent(offer.key, it -> new ArrayList<>()).add(offer);
+            int only = offer.key >= PINNED ? offer.agent : 0;
+            offersFor.computeIfAbsent(only, it -> new ArrayList<>()).add(offer);
         }
         int waiting = slots.size();
         for (var entry : byAgent.entrySet()) {
-            long key = work.id() << AGENT_BITS | entry.getKey();
-            List<Offer> usable = byKey.getOrDefault(key, List.of());
+            int agent = entry.getKey();
+            List<Offer> usable = offersFor.getOrDefault(agent, List.of());
             int launched = launch(work, usable, entry.getValue(), variables);
             int left = entry.getValue().size() - launched;
             waiting -= launched;
             if (left == 0) continue;
-            Seat.Demand earlier = work.demand.get(key);
-            work.demand.put(key, new Seat.Demand(
-                key, work.id(), work.generation(), left + (earlier == null ? 0 : earlier.count()),
-                work.template.isPacked(), entry.getKey()));
+            Outcome.addDemand(work.id(), work.generation(), 0, new int[] {agent}, new int[] {left},
+                work.template.isPacked() ? PACK : 0, 0, 0, 0, 0);
         }
         return waiting;
     }

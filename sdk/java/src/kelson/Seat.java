@@ -19,14 +19,6 @@ import kelson.generated.Tables;
  * Caveats: that position is not stored, so a new instance starts at the first workload.
  */
 final class Seat {
-    /** A demand row. An agent of 0 means any. */
-    record Demand(
-            long key, long workload, long generation, int count, boolean isPacked, int agent) {
-        Demand withdrawn() {
-            return new Demand(key, workload, generation, 0, isPacked, 0);
-        }
-    }
-
     private record Alarm(long at, long workload) implements Comparable<Alarm> {
         @Override
         public int compareTo(Alarm other) {
@@ -38,11 +30,10 @@ final class Seat {
     /** The fuel budget of a turn in task rows, and what a workload costs in the same unit. */
     private static final int ROWS = 4000;
     private static final int WORKLOAD_ROWS = 30;
+    static final int FUEL_OF_A_ROW = 20_000;
     /** Kept free for one workload's status and state, and one launch's variables. */
     private static final int SPARE_BYTES = 12 << 10;
     private static final int SPARE_OPERATIONS = 2;
-    /** An upper bound on the price of a demand row. */
-    private static final int DEMAND_BYTES = 64;
 
     final Framework framework;
     /** The states of agents that are not ready. */
@@ -59,7 +50,6 @@ final class Seat {
     private final TreeSet<Long> pending = new TreeSet<>();
     private final TreeSet<Alarm> alarms = new TreeSet<>();
     private final List<Long> lastTended = new ArrayList<>();
-    private final Map<Long, Demand> changes = new TreeMap<>();
     private String configText;
     private boolean hasTakenTurn;
     private long position;
@@ -145,11 +135,11 @@ final class Seat {
             pending.add(alarms.pollFirst().workload());
         }
         for (long call : Tables.calls(0).call()) {
-            if (!hasRoom()) break;
+            if (!hasRoom(0)) break;
             Outcome.reply(0, call, new Wire.Result(false, "this framework has no commands"));
         }
         tendAll(readOffers());
-        sendDemand();
+        syncDemand();
         hasTakenTurn = true;
         if (!pending.isEmpty()) Outcome.wakeAt(now);
         if (!alarms.isEmpty()) Outcome.wakeAt(alarms.first().at());
@@ -212,60 +202,27 @@ final class Seat {
     }
 
     private boolean tend(long id, List<Placement.Offer> offers) {
-        if (rows >= ROWS || !hasRoom()) return false;
+        if (rows >= ROWS || !hasRoom(0)) return false;
         Work work = work(id);
-        Map<Long, Demand> before = work.demand;
         alarms.remove(new Alarm(work.alarm, id));
         rows += WORKLOAD_ROWS;
         if (work.tend(offers)) pending.remove(id);
         lastTended.add(id);
         if (work.alarm != 0) alarms.add(new Alarm(work.alarm, id));
-        for (Demand row : before.values()) {
-            if (!work.demand.containsKey(row.key())) changes.put(row.key(), row.withdrawn());
-        }
-        for (Demand row : work.demand.values()) {
-            if (!row.equals(before.get(row.key()))) changes.put(row.key(), row);
-        }
         if (work.isOver()) workloads.remove(id);
         return true;
     }
 
-    /** Whether one more operation fits, besides the reserve and the demand still to be sent. */
-    boolean hasRoom() {
-        return hasRoom(0, 0);
+    /** Whether one more operation with this many bytes fits, besides the reserve. */
+    boolean hasRoom(int bytes) {
+        return Outcome.operationsLeft() > SPARE_OPERATIONS
+            && Outcome.bytesLeft() > SPARE_BYTES + bytes;
     }
 
-    boolean hasRoom(int bytes, int demandRows) {
-        long needed = SPARE_BYTES + bytes + (long) DEMAND_BYTES * (changes.size() + demandRows);
-        return Outcome.operationsLeft() > SPARE_OPERATIONS && Outcome.bytesLeft() > needed;
-    }
-
-    /** An instance's first turn replaces all demand, because it cannot know the earlier rows. */
-    private void sendDemand() {
-        if (hasTakenTurn && changes.isEmpty()) return;
-        int size = changes.size();
-        long[] keys = new long[size];
-        long[] ids = new long[size];
-        long[] generations = new long[size];
-        int[] counts = new int[size];
-        int[] placements = new int[size];
-        int[] zeros = new int[size];
-        int i = 0;
-        for (Demand row : changes.values()) {
-            if (row.agent() != 0) {
-                Outcome.demandAgent(new long[] {row.key()}, new int[] {row.agent()});
-            }
-            keys[i] = row.key();
-            ids[i] = row.workload();
-            generations[i] = row.generation();
-            counts[i] = row.count();
-            placements[i++] = row.isPacked() ? 1 : 0;
-        }
-        if (hasTakenTurn) {
-            Outcome.changeDemand(keys, ids, generations, zeros, counts, placements, zeros);
-        } else {
-            Outcome.demand(keys, ids, generations, zeros, counts, placements, zeros);
-        }
-        changes.clear();
+    /** Replaces the demand of the workloads that this turn has tended. */
+    private void syncDemand() {
+        long[] ids = new long[lastTended.size()];
+        for (int i = 0; i < ids.length; i++) ids[i] = lastTended.get(i);
+        Outcome.syncDemand(ids);
     }
 }

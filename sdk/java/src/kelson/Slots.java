@@ -36,6 +36,7 @@ public final class Slots {
 
     /** Requests the steps as far as the turn's budget allows. Returns how many slots wait. */
     private static int apply(Work work, Tables.SlotPlanColumns plan) {
+        work.spend(plan.fuel()[0]);
         Task.Stop[] reasons = Task.Stop.values();
         for (int i = 0; i < plan.task().length; i++) {
             Task task = work.task(plan.task()[i]);

@@ -16,7 +16,6 @@ import kelson.generated.Tables;
  * those of {@link Slots}. A false result means that the turn is full: {@code tend} runs again.
  */
 public final class Work {
-    Map<Long, Seat.Demand> demand = Map.of();
     Template template;
     long alarm;
     int group;
@@ -158,7 +157,7 @@ public final class Work {
 
     /** Once one operation did not fit, none does, so that their order holds. */
     boolean hasRoom(int bytes) {
-        isCut = isCut || !seat.hasRoom(bytes, demand.size());
+        isCut = isCut || !seat.hasRoom(bytes);
         seat.rows++;
         return !isCut;
     }
@@ -175,6 +174,11 @@ public final class Work {
 
     void forgetStatus() {
         reported = null;
+    }
+
+    /** Counts fuel towards the turn's budget. */
+    void spend(long fuel) {
+        seat.rows += (int) (fuel / Seat.FUEL_OF_A_ROW);
     }
 
     Task task(long taskId) {
@@ -201,7 +205,6 @@ public final class Work {
     /** Returns whether everything fitted into the turn. */
     boolean tend(List<Placement.Offer> offered) {
         offers = offered;
-        demand = new HashMap<>(2);
         alarm = 0;
         status = null;
         isCut = false;
@@ -217,7 +220,6 @@ public final class Work {
             reported = status;
         }
         offers = null;
-        if (demand.isEmpty()) demand = Map.of();
         return !isCut;
     }
 

@@ -9,6 +9,15 @@ from kelson import Json, testing
 from scheduler import framework
 
 PROJECT = Path(__file__).parent.parent
+# The SDK uses `add-demand` and `sync-demand` instead. The conformance suite calls these.
+KEYED_DEMAND = {
+    "outcome.demand",
+    "outcome.change-demand",
+    "outcome.demand-agent",
+    "outcome.demand-choices",
+    "outcome.demand-together",
+    "outcome.demand-sparing",
+}
 
 
 def imported_functions() -> set[str]:
@@ -31,4 +40,4 @@ def test_the_probe_drives_every_imported_function(monkeypatch: pytest.MonkeyPatc
 
     monkeypatch.setattr(testing._Session, "_exchange", watch)
     testing.play(framework, PROJECT / "scenarios/probe.yaml")
-    assert imported_functions() - called == set()
+    assert imported_functions() - called == KEYED_DEMAND
