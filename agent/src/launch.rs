@@ -194,7 +194,7 @@ impl Launcher {
         self.cooldowns.check(&order)?;
         let _permit = self.start_permits.acquire().await;
         self.blocking(move |this| {
-            let groups = this.isolation.create(order.task, &order.template);
+            let groups = this.isolation.create(&order);
             let mut groups = groups.map_err(|error| format!("its cgroups: {error}"))?;
             let written = this.write_spec(
                 &order,

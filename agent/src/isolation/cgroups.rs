@@ -6,9 +6,9 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::sync::Arc;
 
+use kelson_agent_core::TaskOrder;
 use kelson_model::id::TaskId;
 use kelson_model::quantity::{Bytes, MilliCpus};
-use kelson_model::template::TaskTemplate;
 use kelson_model::volume::VOLUMES_ATTRIBUTE;
 use parking_lot::Mutex;
 
@@ -154,13 +154,9 @@ impl Isolation {
     }
 
     /// Creates a task's cgroups and sets its limits. Removes them on failure.
-    pub(crate) fn create(
-        &self,
-        task: TaskId,
-        template: &TaskTemplate,
-    ) -> std::io::Result<TaskCgroups> {
+    pub(crate) fn create(&self, order: &TaskOrder) -> std::io::Result<TaskCgroups> {
         let mut groups = TaskCgroups::default();
-        let made = self.try_create(&mut groups, task, Allowance::of(template));
+        let made = self.try_create(&mut groups, order.task, Allowance::of(order));
         if made.is_err() {
             groups.remove();
         }

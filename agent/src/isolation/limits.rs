@@ -2,6 +2,7 @@
 
 use std::sync::LazyLock;
 
+use kelson_agent_core::TaskOrder;
 use kelson_model::quantity::{Bytes, MilliCpus};
 use kelson_model::template::TaskTemplate;
 use kelson_shim::cgroup::{Cgroup, CgroupVersion, Limit};
@@ -21,14 +22,19 @@ pub(super) struct Allowance {
 }
 
 impl Allowance {
-    pub(super) fn of(template: &TaskTemplate) -> Self {
+    pub(super) fn of(order: &TaskOrder) -> Self {
+        let template = &order.template;
         // cgroup v1 rejects a quota above its parent's, which would have no effect anyway.
         let is_reachable = |limit: &MilliCpus| {
             std::thread::available_parallelism()
                 .map_or(true, |it| limit.0 <= it.get() as u64 * 1000)
         };
         Self {
-            cpu_share: template.resources.cpus,
+            // A nice value counts only within a cgroup.
+            cpu_share: match order.copy_of.is_some_and(|it| it.is_low_priority) {
+                true => MilliCpus(0),
+                false => template.resources.cpus,
+            },
             cpu_limit: template.cpu_limit().filter(is_reachable),
             memory_limit: template.memory_limit(),
             pids: template.limits.pids,
@@ -117,6 +123,29 @@ mod tests {
             controllers: controllers.iter().map(|name| (*name).to_owned()).collect(),
             path: PathBuf::from("/g"),
         }
+    }
+
+    #[test]
+    fn the_copy_of_a_scheduled_restore_test_has_the_lowest_cpu_weight() {
+        let mut order: TaskOrder = serde_json::from_value(serde_json::json!({
+            "task": 7, "generation": 1, "name": "db.0", "namespace": "default", "kind": "Service",
+            "workload": "db", "ports": {}, "enforceDrift": false, "environment": {},
+            "template": {"run": {"command": "db"}, "resources": {"cpus": "8", "memory": "1Gi", "disk": "0"}},
+        }))
+        .unwrap();
+        let mut weights = |is_low_priority| {
+            order.copy_of = Some(kelson_agent_core::CopyOf {
+                task: order.task,
+                address: std::net::Ipv4Addr::LOCALHOST,
+                uses_host_programs: false,
+                is_low_priority,
+            });
+            let groups = [CgroupVersion::V1, CgroupVersion::V2].map(|it| group(it, &["cpu"]));
+            let limits = plan_limits(&groups, Allowance::of(&order));
+            Vec::from_iter(limits.iter().map(|it| it.value))
+        };
+        assert_eq!(weights(false), [8192, 313]);
+        assert_eq!(weights(true), [2, 1]);
     }
 
     #[test]
