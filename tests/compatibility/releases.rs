@@ -60,11 +60,17 @@ const BREAKING_CHANGES: [&str; 5] = [
     "/generations/Environment/staging was 1, and is 2",
 ];
 
-/// The starts of the differences about unexported Go methods, which a snapshot lists by mistake.
-const NEVER_PUBLIC: [&str; 3] = [
+/// The starts of the differences about what a snapshot lists by mistake: unexported Go methods, and
+/// static initialization blocks in JavaScript.
+const NEVER_PUBLIC: [&str; 8] = [
     "/go/go: func (Backoff) retryAt(",
     "/go/go: func (Kind) blank(",
     "/go/go: func (Slots) status(",
+    "/javascript/Agent: static is missing",
+    "/javascript/Framework: static is missing",
+    "/javascript/Seat: static is missing",
+    "/javascript/Task: static is missing",
+    "/javascript/Workload: static is missing",
 ];
 
 /// Compares with each release that has the scenario's feature, and so a record of it.

@@ -83,6 +83,7 @@ def javascript(sdk: Path) -> Iterator[str]:
     exported = set(re.findall(r"\w+", " ".join(lists)))
     yield from (f"export {name}" for name in exported)
     whole = ["testing", *re.findall(r'export \*.*"\./(\w+)\.js"', index)]
+    hidden = "constructor|static #|static$"
     for file in source.rglob("*.[jt]s"):
         for parent, text in outline(file, "  "):
             owner = re.match(r"export (?:async )?(\w+) (\w+)", parent or text)
@@ -91,7 +92,7 @@ def javascript(sdk: Path) -> Iterator[str]:
             signature = re.sub(r"^([^(<]*) =.*", r"\1", text)
             if not parent:
                 yield signature
-            elif owner[1] in ("class", "interface") and not re.match("constructor|static #", text):
+            elif owner[1] in ("class", "interface") and not re.match(hidden, text):
                 yield f"{owner[2]}: {signature}"
         for name, body in re.findall(r"(?ms)^export class (\w+)(.*?)^\}", code(file)):
             if name in exported:
