@@ -40,7 +40,7 @@ steps:
         - - pick: [tables.slot-plan: [1, 1, 0, 0, 0, 5000, 1000, 1150, 300000], task, action, slot]
           - pick: [tables.slot-status: [1, 0, a cpu], health, rollout, healthy]
       answer: [[[2], [1], []], [[0], [1], [1]]]
-  - apply: {kind: Probe, name: a, spec: {run: {command: second}}}
+  - apply: {kind: Probe, name: a, spec: {resources: {cpus: "0.2"}}}
   - query:
       verb: read
       arguments:
