@@ -41,8 +41,8 @@ spec:
     - {package: zookeeper, option: zookeeper}
   upgrades:
     - before: 2.0.0
-      profiles: {production: production-v1}
-      note: Failover controllers keep using ZooKeeper without TLS or a password. To secure that, and to spread existing blocks over zones, see the package's README.
+      migrates: [production]
+      note: To spread existing blocks over zones, see the package's README.
   connect:
     - {label: File system, text: "hdfs://$(vars.name)"}
     - {label: Client configuration, text: "http://$(vars.name):9870/static/core-site.xml and hdfs-site.xml"}

@@ -65,11 +65,11 @@ spec:
       generate: template
       template: "postgresql://$(vars.user):$(secrets.app-password)@primary.$(vars.name).$(zone).kelson-task.internal:5432/$(vars.database)?sslmode=require"
       description: The application's read-write connection URL.
-    ca: {generate: certificateAuthority, rotate: [dev, production, production-v1], description: Signs the servers' certificates if `certificates` is empty.}
+    ca: {generate: certificateAuthority, rotate: [dev, production], description: Signs the servers' certificates if `certificates` is empty.}
     ca-cert: {generate: template, template: "$(secrets.ca)", description: "The CA's certificate without its key, for clients."}
     archive-key: {generate: password, rotate: [], description: The archive's secret access key. Replace it with yours.}
     archive-password: {generate: password, rotate: [], description: "Encrypts the archive, which cannot be read without it."}
-  acceptsNewSecrets: [dev, production, production-v1]
+  acceptsNewSecrets: [dev, production]
   dependencies:
     - package: etcd
       option: etcd
@@ -80,8 +80,7 @@ spec:
     - before: 2.0.0
       # The instance may have a role named `app`, whose password must stay.
       set: {application: false}
-      profiles: {production: production-v1}
-      note: Only `--profile production` migrates this instance to Patroni; see the package's README.
+      migrates: [production]
     - before: 2.1.0
       set: {requireTls: false, certificates: ""}
       note: This instance keeps its TLS settings. To require TLS with workload certificates, see the package's README.

@@ -2,7 +2,7 @@ apiVersion: kelson/v1
 kind: Package
 metadata: {name: spark}
 spec:
-  version: 2.0.0
+  version: 2.1.0
   description: A batch and stream processing engine in standalone mode, with autoscaled workers.
   homepage: https://spark.apache.org
   license: Apache-2.0
@@ -40,8 +40,7 @@ spec:
     - {package: zookeeper, option: zookeeper, suffix: zookeeper, set: {memory: 512Mi, config: maxSessionTimeout=20000}}
   upgrades:
     - before: 2.0.0
-      profiles: {production: production-v1}
-      note: The master keeps its state on its volume. To move it to ZooKeeper, see the package's README.
+      migrates: [production]
   requires:
     - {attribute: isolation.volumes, like: bind, fix: "run an agent as root, because Spark's drivers and executors open ports that a rootless task cannot publish"}
   connect:

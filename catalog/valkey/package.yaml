@@ -39,11 +39,10 @@ spec:
   secrets:
     password: {generate: password, description: Password of the default user.}
     internal: {generate: password, description: "Password of the user `kelson`, for replication, Sentinel and metrics."}
-  acceptsNewSecrets: [dev, production-v1]
+  acceptsNewSecrets: [dev]
   upgrades:
     - before: 2.0.0
-      profiles: {production: production-v1}
-      note: Only `--profile production` migrates this instance to Sentinel; see the package's README.
+      migrates: [production]
     - before: 2.1.0
       set: {tls: ""}
       note: This instance keeps serving plaintext. To enable TLS, see the package's README.

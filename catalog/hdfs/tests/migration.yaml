@@ -21,8 +21,10 @@ spec:
   steps:
     - start: [keep_writing]
     - shell: until [ -e "$SCRATCH/writing" ]; do sleep 1; done
-    - upgrade: {}
-    - check: [racks, /zone-1, /zone-2, /zone-3]
+    - shell: >-
+        cd "$(git rev-parse --show-toplevel)" &&
+        kelson package upgrade "$KELSON_PACKAGE_NAME" --catalog catalog 2>&1 | grep "would migrate"
     - profile: production
+    - check: [racks, /zone-1, /zone-2, /zone-3]
     - shell: touch "$SCRATCH/stop"
     - finish: {}

@@ -15,11 +15,9 @@ spec:
     - start: [keep-writing]
     - shell: sh operate.sh promote postgresql-1
     - wait: {}
-    # An upgrade alone does not migrate.
-    - upgrade: {}
-    - check: [standbys, sync, "1"]
-    - check: [plaintext-login]
-    - check: [is, show cluster_name, ""]
+    - shell: >-
+        cd "$(git rev-parse --show-toplevel)" &&
+        kelson package upgrade "$KELSON_PACKAGE_NAME" --catalog catalog 2>&1 | grep "would migrate"
     - profile: production
     - check: [standbys, quorum, "2"]
     - check: [login, app, ours]

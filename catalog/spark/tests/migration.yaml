@@ -15,11 +15,13 @@ spec:
   client: client-node-runtimes.yaml
   timeout: 15m
   steps:
-    - upgrade: {}
+    - shell: >-
+        cd "$(git rev-parse --show-toplevel)" &&
+        kelson package upgrade "$KELSON_PACKAGE_NAME" --catalog catalog 2>&1 | grep "would migrate"
     - check: [pi]
     - shell: >-
         cd "$(git rev-parse --show-toplevel)" &&
-        kelson package upgrade spark --profile production --set zookeeper.servers=1
+        kelson package upgrade spark --catalog catalog --profile production --set zookeeper.servers=1
         --set "zookeeper.jvmOptions=$(vars.jvmOptions)" --wait;
         test $? = 5 && kelson confirm HEAD --hold Destructive && kelson wait --revision HEAD
     - check: [workers, "1"]

@@ -7,6 +7,12 @@ spec:
   client: client.yaml
   steps:
     - check: [write, first]
+    - start: [count]
+    - shell: >-
+        kelson framework call stateful promote "{\"name\": \"$KELSON_PACKAGE_NAME\", \"member\": \"valkey-1\"}"
+    - wait: {}
+    - check: [stop]
+    - finish: {}
     - upgrade: {tls: require, updateStrategy: parallel}
     - check: [write, second]
     - shell: |

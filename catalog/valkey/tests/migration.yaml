@@ -10,7 +10,9 @@ spec:
   timeout: 15m
   steps:
     - check: [write, first]
-    - upgrade: {maxMemory: 500Mi}
+    - shell: >-
+        cd "$(git rev-parse --show-toplevel)" &&
+        kelson package upgrade "$KELSON_PACKAGE_NAME" --catalog catalog 2>&1 | grep "would migrate"
     - start: [count]
     - shell: &promote >-
         kelson framework call stateful promote "{\"name\": \"$KELSON_PACKAGE_NAME\", \"member\": \"valkey-1\"}"
