@@ -143,7 +143,10 @@ fn check_no_migration(old: &Instance, new: &Instance, rules: &[UpgradeRule]) -> 
         return Ok(());
     } else {
         let message = format!("{name} has the profile {profile}, which {release} does not have");
-        (message, profiles.join(" or "))
+        // The others may be much smaller than a variant such as `production-v1`.
+        let successor = profiles.iter().find(|it| profile.starts_with(**it));
+        let choice = successor.map_or_else(|| profiles.join(" or "), ToString::to_string);
+        (message, choice)
     };
     let hint = format!(
         "read about the migration in `kelson package show {} --readme`, then pass --profile \

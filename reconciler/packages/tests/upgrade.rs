@@ -209,6 +209,18 @@ fn an_upgrade_that_migrates_is_refused_until_it_names_a_profile() {
 }
 
 #[test]
+fn a_removed_variant_of_a_profile_is_offered_only_that_profile() {
+    let mut old = package("web", &[]);
+    let production = old["web/profiles/production.yaml"].clone();
+    old.insert("web/profiles/production-v1.yaml".to_owned(), production);
+    let mut variant = request("web", &[]);
+    variant.profile = "production-v1".to_owned();
+    let repository = installed(&catalog([old]), &variant);
+    let message = refusal(upgrade(&repository, &newer(&[]), UpgradeRequest::default()));
+    assert!(message.contains("pass --profile production;"), "{message}");
+}
+
+#[test]
 fn an_upgrade_to_a_version_without_the_profile_is_refused_until_it_names_another() {
     let mut old = package("web", &[]);
     let dev = old["web/profiles/dev.yaml"].clone();
