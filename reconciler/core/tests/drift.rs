@@ -14,7 +14,7 @@ use kelson_model::spec::Spec;
 use kelson_model::task::{CheckState, Exit, StopReason, TaskState};
 use kelson_model::time::WallTime;
 use kelson_reconciler_core::drift::{ScanInput, ScanResult, scan};
-use kelson_reconciler_core::manifest::LoadedCommit;
+use kelson_reconciler_core::manifest::{LoadedCommit, manifest_patch};
 use kelson_reconciler_core::observed::{ObservedObject, ObservedTask};
 use kelson_reconciler_core::plan::{PlanContext, StepKind};
 use proptest::prelude::*;
@@ -628,4 +628,15 @@ fn a_manual_change_beside_an_owner_is_drift_to_the_plan_too() {
         world.scale_manually(5);
         assert_eq!(world.sync(), steps, "{policy}");
     }
+}
+
+#[test]
+fn a_patch_skips_a_value_that_it_cannot_write_on_its_own() {
+    let text = "apiVersion: kelson/v1\nkind: Service\nmetadata: {name: web}\nspec:\n  run:\n    \
+                command: &c a\n    env: {C: *c}\n    args:\n      - b\n      - |\n        c\n";
+    let loaded = load_commit(&[("web.yaml", text.as_bytes())]);
+    let values = ["command", "args/0", "args/1"].map(|it| (format!("/spec/run/{it}"), json!("z")));
+    let (patch, skipped) = manifest_patch(first_of(&loaded), text, values.to_vec());
+    assert_eq!(skipped, [values[0].clone(), values[2].clone()]);
+    assert!(patch.contains("-      - b\n+      - \"z\"\n"), "{patch}");
 }

@@ -20,7 +20,8 @@ use crate::options::{NAME, Values, evaluate, holds, text_of};
 use crate::package::{Files, Package, bases_of, profile_path, variables_of};
 use crate::repository::Repository;
 
-pub(crate) const RECORD_FILE: &str = "installed.json";
+/// The name of the [`Record`] in the folder of an instance.
+pub const RECORD_FILE: &str = "installed.json";
 pub(crate) const IMAGE_FILE: &str = "image.yaml";
 pub(crate) const IGNORE_FILE: &str = ".kelsonignore";
 /// The files that the installer adds to a vendored copy.

@@ -55,7 +55,7 @@ pub use format::{
 };
 pub use immutable::immutable_options;
 pub use install::{InstallRequest, install};
-pub use instance::{Instance, Record};
+pub use instance::{Instance, RECORD_FILE, Record};
 pub use lint::{LintReport, lint};
 pub use options::{OptionSpec, OptionType, Values, fill, text_of};
 pub use package::{DEV, Files, PRODUCTION, Package};

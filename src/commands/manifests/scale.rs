@@ -6,6 +6,7 @@ use std::path::Path;
 use anyhow::{Context as _, Result};
 use clap::Args;
 use kelson_model::object::ObjectKey;
+use kelson_package_manager::RECORD_FILE;
 use kelson_reconciler::source::WorkTree;
 use kelson_reconciler::{DesiredState, overlay_of};
 use kelson_reconciler_core::manifest::{Kinds, LoadedObject, scaled};
@@ -83,6 +84,7 @@ pub(crate) fn run(arguments: &Scale, context: &Context) -> Result<Exit> {
             object,
             pointer: &pointer,
             count,
+            is_package: path.with_extension("").join(RECORD_FILE).is_file(),
         };
         edit.apply(&path.canonicalize()?, || {
             Ok(load(overlay.as_deref())?.desired)
@@ -176,6 +178,9 @@ struct Edit<'a> {
     object: &'a LoadedObject,
     pointer: &'a str,
     count: u32,
+    /// Whether the overlay installs a package. A patch would override the package's option, which
+    /// its other fields follow.
+    is_package: bool,
 }
 
 impl Edit<'_> {
@@ -184,7 +189,13 @@ impl Edit<'_> {
         let failed = || format!("cannot edit {}", path.display());
         let original = std::fs::read_to_string(path).with_context(failed)?;
         let (known, mut errors) = (self.before.errors(), None);
-        for candidate in scaled(self.object, &original, self.pointer, self.count) {
+        for candidate in scaled(
+            self.object,
+            &original,
+            self.pointer,
+            self.count,
+            !self.is_package,
+        ) {
             files::replace(path, candidate.as_bytes())?;
             let after = load();
             if after.as_ref().is_ok_and(|after| self.is_exact(after)) {
@@ -198,9 +209,15 @@ impl Edit<'_> {
         for error in &errors {
             eprint_line(&render_diagnostic(error, Palette::for_stderr()));
         }
-        let reason = match errors.is_empty() {
-            true => "the count cannot be edited on its own, for example because of a YAML anchor",
-            false => "the result is invalid",
+        let reason = match (errors.is_empty(), self.is_package) {
+            (true, true) => {
+                "its package sets the count; use `kelson package upgrade NAME --set OPTION=COUNT`, \
+                 with an option from `kelson package show`"
+            }
+            (true, false) => {
+                "the count cannot be edited on its own, for example because of a YAML anchor"
+            }
+            (false, _) => "the result is invalid",
         };
         let message = format!(
             "cannot scale {} to {}: {reason}",

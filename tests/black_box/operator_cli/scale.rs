@@ -56,11 +56,12 @@ fn a_count_that_cannot_be_edited_leaves_the_file_unchanged() {
         "Service",
         "web",
         "instances: &n 2, update: {maxSurge: *n}, run: {command: a}",
-    ) + &manifest("Daemon", "logs", "run: {command: a}");
+    ) + &manifest("Daemon", "logs", "run: {command: a}")
+        + &manifest("Service", "api", "instances: 2, run: {command: a}");
     repo.write(FILE, &text).unwrap();
     for (line, code, expected) in [
         ("scale web 3", 1, "anchor"),
-        ("scale web 4000000000", 1, "the result is invalid"),
+        ("scale api 4000000000", 1, "the result is invalid"),
         ("scale logs 3", 5, "no instance count"),
         ("scale absent 3", 5, "no valid manifest"),
         ("scale web", 2, "COUNT"),
@@ -93,6 +94,36 @@ fn an_environment_is_scaled_in_its_overlay() {
     check(&cli, "scale web 7 --env prod", 0, "from 6 to 7");
     assert_eq!(overlay(), patched.replace("instances: 6", "instances: 7"));
     assert_eq!(repo.read("kelson/base/web.yaml").unwrap(), base);
+}
+
+#[test]
+fn a_count_behind_an_alias_or_a_merge_key_is_scaled() {
+    let repo = TestRepo::init().unwrap();
+    let file = |count: u32, spec: &str| {
+        format!("x-d: &d {{instances: {count}, run: {{command: a}}}}\n{HEAD}{spec}\n")
+    };
+    for (before, after) in [
+        (file(2, " *d"), file(5, " *d")),
+        (file(2, "\n  <<: *d"), file(2, "\n  instances: 5\n  <<: *d")),
+    ] {
+        repo.write(FILE, before).unwrap();
+        check(&offline(&repo), "scale web 5", 0, "from 2 to 5");
+        assert_eq!(repo.read(FILE).unwrap(), after);
+    }
+}
+
+#[test]
+fn a_package_instance_gets_no_patch_that_overrides_its_option() {
+    let repo = TestRepo::init().unwrap();
+    let file = "kelson/packages/web.yaml";
+    let overlay = manifest("Overlay", "web", "deploy: true, bases: [web/web.yaml]");
+    let base = manifest("Service", "web", "instances: 1, run: {command: a}");
+    repo.write(file, &overlay).unwrap();
+    repo.write("kelson/packages/web/web.yaml", base).unwrap();
+    repo.write("kelson/packages/web/installed.json", "{}")
+        .unwrap();
+    check(&offline(&repo), "scale web 2", 1, "kelson package upgrade");
+    assert_eq!(repo.read(file).unwrap(), overlay);
 }
 
 #[test]

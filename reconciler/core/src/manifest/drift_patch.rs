@@ -4,30 +4,32 @@ use serde_json::Value;
 use similar::TextDiff;
 
 use super::loading::commit::LoadedObject;
-use super::yaml::editor::Editor;
+use super::yaml::editor::{Editor, Placement};
 
 /// Returns a unified diff that sets each value at its JSON pointer in the object's file, and the
-/// values that were skipped because the file does not have them as a plain single-line scalar.
+/// values that were skipped because the file lacks them, or has them in a block or an anchor.
 pub fn manifest_patch(
     object: &LoadedObject,
     text: &str,
     values: Vec<(String, Value)>,
 ) -> (String, Vec<(String, Value)>) {
-    let (mut edits, mut skipped) = (Vec::new(), Vec::new());
+    let (mut edited, mut skipped) = (text.to_owned(), Vec::new());
+    let document = Editor::new(text).document_at(object.desired.origin.line);
     for (pointer, value) in values {
-        let (range, alias) = object.spans.range(&pointer);
-        let is_plain = value.is_string() || value.is_number() || value.is_boolean();
-        let is_explicit = object.spans.is_explicit(&pointer) && alias.is_none();
-        match is_plain && is_explicit && range.start.line == range.end.line {
-            true => edits.push((range, value.to_string(), (pointer, value))),
-            false => skipped.push((pointer, value)),
+        let is_scalar = value.is_string() || value.is_number() || value.is_boolean();
+        let editor = Editor::new(&edited);
+        let is_literal = |it: &usize| {
+            let node = editor.at(*it, &pointer);
+            is_scalar && node.is_some_and(|it| it.alias_range.is_none())
+        };
+        let new = document
+            .filter(is_literal)
+            .and_then(|it| editor.set(it, &pointer, &value.to_string(), Placement::Last));
+        match new {
+            Some(new) => edited = new,
+            None => skipped.push((pointer, value)),
         }
     }
-    let edited = Editor::new(text).splice(edits.iter().map(|it| (it.0, it.1.as_str())));
-    let Some(edited) = edited else {
-        skipped.extend(edits.into_iter().map(|it| it.2));
-        return (String::new(), skipped);
-    };
     (
         unified_diff(&object.desired.origin.file, text, &edited),
         skipped,

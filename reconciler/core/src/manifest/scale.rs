@@ -7,16 +7,19 @@ use super::yaml::tree::{Content, Position};
 
 /// Candidates, smallest edit first, for the file of `object` or of its overlay, with `count` at the
 /// JSON pointer. An anchor or a patch can be shared, so the caller must load a candidate and check
-/// that no other value has changed.
-pub fn scaled(object: &LoadedObject, text: &str, pointer: &str, count: u32) -> Vec<String> {
+/// that no other value has changed. Without `may_add_patch`, an overlay gets no new patch.
+pub fn scaled(
+    object: &LoadedObject,
+    text: &str,
+    pointer: &str,
+    count: u32,
+    may_add_patch: bool,
+) -> Vec<String> {
     let (editor, value) = (Editor::new(text), count.to_string());
     let candidates = match object.overlay() {
         None => {
             let document = editor.document_at(object.desired.origin.line);
-            vec![
-                document.and_then(|it| editor.replace(editor.at(it, pointer)?, &value)),
-                document.and_then(|it| editor.insert(it, pointer, &value, Placement::First)),
-            ]
+            vec![document.and_then(|it| editor.set(it, pointer, &value, Placement::First))]
         }
         Some(overlay) => {
             let origin = object.origin_of(pointer);
@@ -43,9 +46,8 @@ pub fn scaled(object: &LoadedObject, text: &str, pointer: &str, count: u32) -> V
                 Content::Sequence(_) | Content::Mapping(_) => false,
             });
             let edits = variables.map(|it| editor.replace(&it.value, &value));
-            edits
-                .chain([in_place, add_patch(object, text, pointer, count)])
-                .collect()
+            let patch = may_add_patch.then(|| add_patch(object, text, pointer, count));
+            edits.chain([in_place]).chain(patch).collect()
         }
     };
     candidates.into_iter().flatten().collect()

@@ -72,13 +72,22 @@ impl<'a> Editor<'a> {
         placement: Placement,
     ) -> Option<String> {
         let new = read_value(value).ok()?;
-        let edited = match self.at(document, pointer) {
-            Some(old) => self.replace(old, value),
-            None => self.insert(document, pointer, value, placement),
+        let insert = || self.insert(document, pointer, value, placement);
+        let candidates = match self.at(document, pointer) {
+            None => vec![insert()],
+            Some(old) if old.alias_range.is_none() => vec![self.replace(old, value)],
+            // The alias may stand for a parent. Then override a merged field, or edit the anchor.
+            Some(old) => vec![
+                self.replace(old, value),
+                insert(),
+                self.splice([(old.range(), value)]),
+            ],
         };
-        self.verify(edited?, document, |root| {
-            *entry(root, pointer)? = new;
-            Some(())
+        candidates.into_iter().flatten().find_map(|edited| {
+            self.verify(edited, document, |root| {
+                entry(root, pointer)?.clone_from(&new);
+                Some(())
+            })
         })
     }
 
@@ -90,23 +99,32 @@ impl<'a> Editor<'a> {
         let index = fields.iter().position(|it| it.key == key)?;
         let field = fields.get(index)?;
         let (start, end) = (field.position(), field.value.last());
-        // The field goes with its separator: the line break before it, or a comma.
-        let (start, end) = match (self.is_flow(parent), index.checked_sub(1)) {
-            (false, _) => (
-                self.line_end(start.line.checked_sub(1)?),
-                self.line_end(end.line),
+        let previous = index.checked_sub(1).and_then(|it| fields.get(it));
+        let (previous, next) = (previous.map(|it| it.value.last()), fields.get(index + 1));
+        if previous.is_none() && next.is_none() {
+            return None;
+        }
+        // The field goes with its separator: a comma on its line, or the line break before it. A
+        // range never reaches into another line, whose comment belongs to another field.
+        let starts_line = indent(self.lines.at(start)) + 1 == start.column as usize;
+        let above = start.line.checked_sub(1).filter(|_| starts_line);
+        let ranges = [
+            previous.filter(|it| it.line == start.line).zip(Some(end)),
+            Some(start).zip(
+                next.map(|it| it.position())
+                    .filter(|it| it.line == end.line),
             ),
-            (true, Some(previous)) => (fields.get(previous)?.value.last(), end),
-            (true, None) => (start, fields.get(1)?.position()),
-        };
-        self.verify(
-            self.splice([(Range { start, end }, "")])?,
-            document,
-            |root| {
+            above.map(|it| (self.line_end(it), self.line_end(end.line))),
+            Some((start, self.line_end(end.line))),
+            Some((start, end)),
+        ];
+        ranges.into_iter().flatten().find_map(|(start, end)| {
+            let edited = self.splice([(Range { start, end }, "")])?;
+            self.verify(edited, document, |root| {
                 let fields = root.pointer_mut(parent_pointer)?.as_object_mut()?;
                 fields.remove(&key).map(drop)
-            },
-        )
+            })
+        })
     }
 
     /// Appends mappings to the list at a JSON pointer, which is added if needed. Each mapping is
@@ -162,7 +180,7 @@ impl<'a> Editor<'a> {
     }
 
     /// Adds a field to a mapping. The caller verifies the result.
-    pub(crate) fn insert(
+    fn insert(
         &self,
         document: usize,
         pointer: &str,
@@ -185,7 +203,13 @@ impl<'a> Editor<'a> {
         };
         let field = format!("{quote}{key}{quote}: {value}");
         let Some((first, last)) = fields.first().zip(fields.last()) else {
-            return self.append_flow(parent, &field);
+            // It is empty, or has only a merge key.
+            let depth = (parent.position.column as usize).saturating_sub(1);
+            return match (self.is_flow(parent), parent.as_mapping()?.is_empty()) {
+                (true, true) => self.append_flow(parent, &field),
+                (true, false) => self.append_flow(parent, &format!("{field}, ")),
+                (false, _) => self.insert_at(parent.position, &format!("{field}\n{:depth$}", "")),
+            };
         };
         let depth = (first.position().column as usize).saturating_sub(1);
         match (placement, self.is_flow(parent)) {
@@ -346,6 +370,19 @@ mod tests {
                 Some("s:\r\n  a: |\r\n    b\r\n  k: 2\r\n# next\r\nt: 1"),
             ),
             ("s: &s {k: 1}\nt: *s\n", None),
+            ("s:\n  k: |\n    a\n", None),
+            (
+                "d: &d {k: 1}\ns:\n  <<: *d\n",
+                Some("d: &d {k: 1}\ns:\n  k: 2\n  <<: *d\n"),
+            ),
+            (
+                "d: &d {a: 1}\ns: {<<: *d}\n",
+                Some("d: &d {a: 1}\ns: {k: 2, <<: *d}\n"),
+            ),
+            (
+                "d: &d {k: 1}\ns: {<<: *d, a: 1}\n",
+                Some("d: &d {k: 1}\ns: {<<: *d, a: 1, k: 2}\n"),
+            ),
         ] {
             let edited = Editor::new(before).set(0, "/s/k", "2", Placement::Last);
             assert_eq!(edited.as_deref(), after);
@@ -362,6 +399,15 @@ mod tests {
             ("s: {k: 1, a: 2}", Some("s: {a: 2}")),
             ("s: {a: 1, k: 2}", Some("s: {a: 1}")),
             ("s:\n  k: 1\n", None),
+            (
+                "s: {\n  a: 1, # stays\n  k: 2, # goes\n  b: 3\n}",
+                Some("s: {\n  a: 1, # stays\n  b: 3\n}"),
+            ),
+            (
+                "s: {k: 1, # goes\n  # stays\n  a: 2}",
+                Some("s: {\n  # stays\n  a: 2}"),
+            ),
+            ("s: {a: 1, # stays\n  k: 2}", Some("s: {a: 1, # stays\n  }")),
         ] {
             assert_eq!(Editor::new(before).remove(0, "/s/k").as_deref(), after);
         }
