@@ -7,7 +7,6 @@ use kelson_model::framework::{Limits, LogLevel};
 use kelson_model::id::Digest;
 use kelson_model::time::ClusterTime;
 use kelson_scheduler_api::{Op, SeatRows, TurnError, TurnOutcome, TurnRequest};
-use kelson_sdk::Cluster;
 use wasmtime::Engine;
 
 use crate::clock::Clock;
@@ -17,7 +16,7 @@ use crate::limits;
 use crate::outcome::Outcome;
 use crate::question::{Question, UNKNOWN, query_arguments};
 use crate::sandbox::{Call, OutputSize, Sandbox};
-use crate::slot_rows;
+use crate::slot_rows::SlotRows;
 use crate::state::State;
 use crate::tables::{Tables, UnknownValues};
 use crate::text;
@@ -64,7 +63,7 @@ impl Instance {
         budget: Budget,
     ) -> Result<Self, TurnError> {
         let mut sandbox = Sandbox::new(limits);
-        sandbox.slot_rows = code.plans_slots().then(Cluster::default);
+        sandbox.slot_rows = code.plans_slots().then(SlotRows::default);
         Ok(Self {
             guest: Guest::start(engine, code, sandbox, budget)?,
             limits: limits.clone(),
@@ -215,24 +214,21 @@ impl Instance {
     fn prepare_inputs(&mut self, request: &TurnRequest, rows: SeatRows) {
         let sandbox = self.guest.sandbox();
         sandbox.memory.set_view(Some(Arc::clone(&request.view)));
-        if let Some(cluster) = &mut sandbox.slot_rows {
-            slot_rows::update(cluster, &rows);
-        }
-        sandbox.tables = Tables {
+        sandbox.set_tables(Tables {
             rows,
             view: Some(Arc::clone(&request.view)),
             config: Some(Arc::clone(&request.config)),
             ..Tables::default()
-        };
+        });
         sandbox.state = State::new(request.pairs.clone(), &request.limits);
         sandbox.clock = Clock::from_request(request);
     }
 
-    /// Clears the call's data, so that an idle instance holds no rows.
+    /// Clears the call's data, so that an idle instance holds no view of the state.
     fn clear(&mut self) {
         let sandbox = self.guest.sandbox();
         sandbox.memory.set_view(None);
-        sandbox.tables = Tables::default();
+        sandbox.set_tables(Tables::default());
         sandbox.state = State::default();
         sandbox.clock = Clock::default();
         sandbox.outcome = Outcome::default();

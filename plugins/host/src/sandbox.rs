@@ -4,7 +4,6 @@ use std::collections::BTreeSet;
 
 use kelson_model::framework::Limits;
 use kelson_scheduler_api::turn_size::TURN_BYTES;
-use kelson_sdk::Cluster;
 
 use crate::call_error::ApiViolation;
 use crate::clock::Clock;
@@ -14,6 +13,7 @@ use crate::memory::MemoryLimit;
 use crate::meter::Meter;
 use crate::outcome::Outcome;
 use crate::question::Question;
+use crate::slot_rows::SlotRows;
 use crate::state::State;
 use crate::tables::{Tables, UnknownValues};
 use crate::workload_demand::WorkloadDemand;
@@ -110,7 +110,7 @@ pub(crate) struct Sandbox {
     pub(crate) limits: Limits,
     pub(crate) tables: Tables,
     /// All rows delivered so far, if the guest can call `tables.slot-plan`.
-    pub(crate) slot_rows: Option<Cluster>,
+    pub(crate) slot_rows: Option<SlotRows>,
     /// The demand that `outcome.sync-demand` maintains.
     pub(crate) demand: WorkloadDemand,
     pub(crate) unknown: UnknownValues,
@@ -125,6 +125,14 @@ pub(crate) struct Sandbox {
 }
 
 impl Sandbox {
+    /// Replaces the inputs of the last call.
+    pub(crate) fn set_tables(&mut self, tables: Tables) {
+        let finished = std::mem::replace(&mut self.tables, tables);
+        if let Some(slot_rows) = &mut self.slot_rows {
+            slot_rows.finish_call(finished.rows);
+        }
+    }
+
     /// Makes the data of an instance that has not been called yet: everything is empty.
     pub(crate) fn new(limits: &Limits) -> Self {
         Self {

@@ -4,13 +4,62 @@
 //! needs no further read of the state, and recordings stay small. Only instances that import the
 //! function have such a copy. It has one entry for each of the seat's workloads and tasks and for
 //! each agent that is not ready, and lives as long as the instance.
+//!
+//! Rows are indexed when a plan needs them. A component may import the function and never call it,
+//! and many instances end after one query or turn.
 
 use kelson_model::task::{CheckState, TaskState};
 use kelson_scheduler_api::{Availability, SeatRows, TaskRow, WorkloadRow};
 use kelson_sdk as sdk;
 
+/// The rows that an instance has received.
+#[derive(Default)]
+pub(crate) struct SlotRows {
+    cluster: sdk::Cluster,
+    /// The rows of finished calls that `cluster` lacks, oldest first.
+    deferred: Vec<SeatRows>,
+    /// How many more rows may be deferred. The first call sets it, which bounds their memory.
+    allowance: usize,
+    /// Whether `cluster` has the rows of the running call.
+    is_current: bool,
+}
+
+impl SlotRows {
+    /// All rows, including those of the running call.
+    pub(crate) fn index(&mut self, current: &SeatRows) -> &sdk::Cluster {
+        self.index_deferred();
+        if !std::mem::replace(&mut self.is_current, true) {
+            update(&mut self.cluster, current);
+        }
+        &self.cluster
+    }
+
+    /// Takes the rows of a call that has ended.
+    pub(crate) fn finish_call(&mut self, rows: SeatRows) {
+        let count = rows.workloads.len() + rows.tasks.len() + rows.agents.len();
+        if std::mem::take(&mut self.is_current) || count == 0 {
+            return;
+        }
+        let allowance = match self.deferred.is_empty() {
+            true => Some(count),
+            false => self.allowance.checked_sub(count),
+        };
+        self.deferred.push(rows);
+        match allowance {
+            Some(allowance) => self.allowance = allowance,
+            None => self.index_deferred(),
+        }
+    }
+
+    fn index_deferred(&mut self) {
+        for rows in self.deferred.drain(..) {
+            update(&mut self.cluster, &rows);
+        }
+    }
+}
+
 /// Applies the rows of a restore or a turn.
-pub(crate) fn update(cluster: &mut sdk::Cluster, rows: &SeatRows) {
+fn update(cluster: &mut sdk::Cluster, rows: &SeatRows) {
     for row in &rows.agents {
         if let Ok(id) = u32::try_from(row.id.0) {
             cluster.put_agent_state(id, agent_state(row.state));
@@ -109,6 +158,29 @@ mod tests {
         SeatRows {
             workloads: vec![workload],
             ..SeatRows::default()
+        }
+    }
+
+    #[test]
+    fn a_plan_sees_the_rows_of_calls_that_did_not_plan_in_their_order() {
+        let mut slot_rows = SlotRows::default();
+        slot_rows.finish_call(rows(1, false));
+        slot_rows.finish_call(rows(1, true));
+        assert_eq!(slot_rows.deferred.len(), 2);
+        let ids = |cluster: &sdk::Cluster| Vec::from_iter(cluster.workloads().map(|it| it.id));
+        assert_eq!(ids(slot_rows.index(&rows(2, false))), [2]);
+        slot_rows.finish_call(rows(2, false));
+        assert!(slot_rows.deferred.is_empty());
+        slot_rows.finish_call(rows(3, false));
+        assert_eq!(ids(slot_rows.index(&rows(2, true))), [3]);
+    }
+
+    #[test]
+    fn the_rows_of_an_instance_that_never_plans_do_not_accumulate() {
+        let mut slot_rows = SlotRows::default();
+        for _ in 0..100 {
+            slot_rows.finish_call(rows(1, false));
+            assert!(slot_rows.deferred.len() <= 2);
         }
     }
 

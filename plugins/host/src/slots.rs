@@ -110,9 +110,10 @@ impl Sandbox {
         self.tables.slot_tally = None;
         let used_before = self.meter.used();
         // The lookups borrow the whole sandbox.
-        let cluster = self.slot_rows.take();
-        let plan = cluster.as_ref().map(|it| self.plan_from(it, request));
-        self.slot_rows = cluster;
+        let mut slot_rows = self.slot_rows.take();
+        let cluster = slot_rows.as_mut().map(|it| it.index(&self.tables.rows));
+        let plan = cluster.map(|it| self.plan_from(it, request));
+        self.slot_rows = slot_rows;
         let plan = match plan.transpose()?.flatten() {
             Some(mut plan) => {
                 self.tables.slot_tally = Some((request.workload, std::mem::take(&mut plan.tally)));
