@@ -6,6 +6,17 @@ import (
 	"github.com/kelson/kelson/sdk/go/internal/generated/tables"
 )
 
+// The arguments of tables.Pages.
+const (
+	tableWorkloads = iota
+	tableTasks
+	tableAgents
+	tableOffers
+	tableRefusals
+	tableCalls
+	tableMessages
+)
+
 // cluster holds the tables of the seat, and keeps them up to date from turn to turn. Of a row it
 // looks only at what says whom it concerns.
 type cluster struct {
@@ -177,11 +188,8 @@ func (c *cluster) dropAgents() {
 // readAgents returns the agents that are in another state than before.
 func (c *cluster) readAgents() map[AgentID]bool {
 	changed, t := map[AgentID]bool{}, &c.agents
-	for number := uint32(0); ; number++ {
+	for number := range tables.Pages(tableAgents) {
 		page := tables.Agents(number)
-		if len(page.Agent) == 0 {
-			return changed
-		}
 		rows := make([]int, len(page.Agent))
 		for i := range rows {
 			id, state := AgentID(page.Agent[i]), AgentState(page.AgentState[i])
@@ -199,14 +207,12 @@ func (c *cluster) readAgents() map[AgentID]bool {
 		}
 		t.put(&page, number, rows)
 	}
+	return changed
 }
 
 func (c *cluster) readWorkloads() (changed []WorkloadID) {
-	for number := uint32(0); ; number++ {
+	for number := range tables.Pages(tableWorkloads) {
 		page := tables.Workloads(number)
-		if len(page.Id) == 0 {
-			return changed
-		}
 		rows := make([]int, len(page.Id))
 		for i, id := range page.Id {
 			r := c.record(WorkloadID(id))
@@ -220,16 +226,14 @@ func (c *cluster) readWorkloads() (changed []WorkloadID) {
 		}
 		c.versions.put(&page, rows)
 	}
+	return changed
 }
 
 func (c *cluster) readTasks() (changed []WorkloadID) {
 	t := &c.tasks
 	var gone []TaskID
-	for number := uint32(0); ; number++ {
+	for number := range tables.Pages(tableTasks) {
 		page := tables.Tasks(number)
-		if len(page.Id) == 0 {
-			break
-		}
 		rows, known := make([]int, len(page.Id)), len(t.rowOf)
 		for i := range rows {
 			id, workload := TaskID(page.Id[i]), WorkloadID(page.Workload[i])

@@ -185,11 +185,8 @@ func (t *turn) readRefusals() []Refusal {
 		return t.refusals
 	}
 	t.refusals = []Refusal{}
-	for page := uint32(0); ; page++ {
+	for page := range tables.Pages(tableRefusals) {
 		rows := tables.Refusals(page)
-		if len(rows.Subject) == 0 {
-			return t.refusals
-		}
 		details := tables.RefusalDetails(page)
 		for i, subject := range rows.Subject {
 			refusal := Refusal{
@@ -209,6 +206,7 @@ func (t *turn) readRefusals() []Refusal {
 			t.refusals = append(t.refusals, refusal)
 		}
 	}
+	return t.refusals
 }
 
 // readSpec makes sure that a record has its newest specification.

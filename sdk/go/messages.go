@@ -118,11 +118,8 @@ func (t *turn) hear() {
 	}
 	inbox, hasWaited := state.Get(inboxKey).Get()
 	inbox = append(t.release(), t.hold(inbox)...)
-	for page := uint32(0); ; page++ {
+	for page := range tables.Pages(tableMessages) {
 		rows := tables.Messages(page)
-		if len(rows.Task) == 0 {
-			break
-		}
 		for i, task := range rows.Task {
 			if at, ok := t.cluster.tasks.placeOf(TaskID(task)); ok {
 				inbox = appendMessage(inbox, task, at, rows.Message[i], rows.Body[i])

@@ -118,11 +118,8 @@ type offerRun struct {
 // findOffers returns where those of each workload are.
 func findOffers() map[WorkloadID][]offerRun {
 	all := map[WorkloadID][]offerRun{}
-	for number := uint32(0); ; number++ {
+	for number := range tables.Pages(tableOffers) {
 		meant := tables.OfferDemands(number)
-		if len(meant.Workload) == 0 {
-			return all
-		}
 		page, ids := &offerPage{number: number, OfferDemandColumns: meant}, meant.Workload
 		for from, to := 0, 0; from < len(ids); from = to {
 			id := WorkloadID(ids[from])
@@ -132,6 +129,7 @@ func findOffers() map[WorkloadID][]offerRun {
 			all[id] = append(all[id], offerRun{page, from, to})
 		}
 	}
+	return all
 }
 
 // offersOf returns views, with those for one row of demand side by side. An offer is taken for what

@@ -84,7 +84,7 @@ func (t *tending) restore(all []WorkloadID) {
 // due returns the workloads to look at in order, and leaves nothing pending.
 func (t *turn) due() []WorkloadID {
 	due := t.tending.pending
-	if len(t.tending.asked) > 0 && len(tables.Refusals(0).Subject) > 0 {
+	if len(t.tending.asked) > 0 && tables.Pages(tableRefusals) > 0 {
 		due = append(due, t.tending.asked...)
 	}
 	t.tending.pending, t.tending.asked = nil, nil

@@ -52,11 +52,8 @@ type Querier interface {
 
 // answerCalls answers as many as the turn has room for; the others come again.
 func (t *turn) answerCalls() {
-	for page := uint32(0); ; page++ {
+	for page := range tables.Pages(tableCalls) {
 		rows := tables.Calls(page)
-		if len(rows.Call) == 0 {
-			return
-		}
 		reserve := min(answerBytes, (t.out.all.bytes-t.words)/2)
 		for i, id := range rows.Call {
 			if !t.canLook(reserve) || t.rows > mostRows/2 {

@@ -30,9 +30,10 @@ const ALLOWED_IMPORTS: [&str; 6] = [
 const SLOT_PLAN: &str = "tables.slot-plan";
 
 /// The functions that an older member lacks, and the feature from which every member has them.
-const GATED_IMPORTS: [(&str, Feature); 4] = [
+const GATED_IMPORTS: [(&str, Feature); 5] = [
     (SLOT_PLAN, Feature::HostPlanning),
     ("tables.slot-status", Feature::HostPlanning),
+    ("tables.pages", Feature::HostPlanning),
     ("outcome.add-demand", Feature::HostPlanning),
     ("outcome.sync-demand", Feature::HostPlanning),
 ];

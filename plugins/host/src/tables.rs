@@ -39,13 +39,20 @@ pub(crate) struct Tables {
 impl Tables {
     /// How many rows there are in all.
     pub(crate) fn row_count(&self) -> usize {
-        self.rows.workloads.len()
-            + self.rows.tasks.len()
-            + self.rows.agents.len()
-            + self.offers.len()
-            + self.refusals.len()
-            + self.calls.len()
-            + self.messages.len()
+        self.row_counts().iter().sum()
+    }
+
+    /// The rows of each table, in the order of `tables.pages`.
+    fn row_counts(&self) -> [usize; 7] {
+        [
+            self.rows.workloads.len(),
+            self.rows.tasks.len(),
+            self.rows.agents.len(),
+            self.offers.len(),
+            self.refusals.len(),
+            self.calls.len(),
+            self.messages.len(),
+        ]
     }
 
     fn resources(&mut self) -> &[Arc<str>] {
@@ -135,6 +142,13 @@ fn health(state: CheckState) -> u32 {
 }
 
 impl Host for Sandbox {
+    fn pages(&mut self, table: u32) -> wasmtime::Result<u32> {
+        self.meter.charge(0)?;
+        let counts = self.tables.row_counts();
+        let rows = counts.get(usize::try_from(table)?).unwrap_or(&0);
+        Ok(u32::try_from(rows.div_ceil(limits::PAGE_ROWS))?)
+    }
+
     fn workloads(&mut self, number: u32) -> wasmtime::Result<WorkloadColumns> {
         let rows = page(&self.tables.rows.workloads, number);
         self.meter.charge(rows.len() * 64)?;

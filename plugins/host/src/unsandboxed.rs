@@ -143,7 +143,7 @@ functions! {
         workloads(_) workload_spec(_, _) workload_name(_) tasks(_) task_deadlines(_) task_end(_)
         task_endpoints(_) agents(_) agent_attributes(_) resource_names() agent_resource(_, _)
         agent_devices(_, _) agent_device_ids(_, _) volumes(_, _, _, _) suitable_agents(_, _, _, _)
-        slot_plan(_, _, _, _, _, _, _, _, _) slot_status(_, _, _)
+        slot_plan(_, _, _, _, _, _, _, _, _) slot_status(_, _, _) pages(_)
         offers(_) offer_demands(_) refusals(_) refusal_details(_) calls(_) call_arguments(_)
         messages(_) config()
     }

@@ -5,6 +5,9 @@
 
 // Imported Functions from `kelson:scheduler/tables@0.1.2`
 
+__attribute__((__import_module__("kelson:scheduler/tables@0.1.2"), __import_name__("pages")))
+extern int32_t __wasm_import_kelson_scheduler_tables_pages(int32_t);
+
 __attribute__((__import_module__("kelson:scheduler/tables@0.1.2"), __import_name__("workloads")))
 extern void __wasm_import_kelson_scheduler_tables_workloads(int32_t, uint8_t *);
 
@@ -532,6 +535,11 @@ void framework_string_free(framework_string_t *ret) {
 }
 
 // Component Adapters
+
+uint32_t kelson_scheduler_tables_pages(uint32_t table) {
+  int32_t ret = __wasm_import_kelson_scheduler_tables_pages((int32_t) (table));
+  return (uint32_t) (ret);
+}
 
 void kelson_scheduler_tables_workloads(uint32_t page, kelson_scheduler_tables_workload_columns_t *ret) {
   __attribute__((__aligned__(sizeof(void*))))

@@ -337,6 +337,10 @@ typedef struct {
 } exports_kelson_scheduler_scheduler_result_void_string_t;
 
 // Imported Functions from `kelson:scheduler/tables@0.1.2`
+// Returns how many pages a table has in this call: 0 `workloads`, 1 `tasks`, 2 `agents`, 3
+// `offers`, 4 `refusals`, 5 `calls`, 6 `messages`. Any other table has none. This is faster
+// than reading an empty page, which calls the guest's allocator for each column.
+extern uint32_t kelson_scheduler_tables_pages(uint32_t table);
 extern void kelson_scheduler_tables_workloads(uint32_t page, kelson_scheduler_tables_workload_columns_t *ret);
 // Returns the normalized specification as JSON, for any of the last ten generations, including
 // the newest. Returns none if it is unknown or belongs to another seat.

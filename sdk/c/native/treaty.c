@@ -261,6 +261,10 @@ void kelson_scheduler_tables_slot_status(uint64_t workload, uint32_t waiting, st
     COLUMN(healthy), COLUMN(stale);
 }
 
+uint32_t kelson_scheduler_tables_pages(uint32_t table) {
+    return number_of(CALL("tables.pages", JSON(table)));
+}
+
 void kelson_scheduler_tables_offers(uint32_t page, COLUMNS(offer) *ret) {
     kelson_json rows = CALL("tables.offers", JSON(page));
     COLUMN(offer), COLUMN(key), COLUMN(agent), COLUMN(count);

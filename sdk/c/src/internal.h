@@ -306,6 +306,11 @@ void kl_add_drafted(kl_list *names, const char *prefix, size_t skipped);
 // half of what its fuel is enough for. A single larger workload is tended whole.
 enum { KL_ROWS = 12000, KL_ROWS_OF_A_WORKLOAD = 40 };
 
+// The arguments of `tables.pages`.
+enum { KL_WORKLOADS, KL_TASKS, KL_AGENTS, KL_OFFERS, KL_REFUSALS, KL_CALLS, KL_MESSAGES };
+#define KL_FOR_PAGES(page, table)                                                                  \
+    for (uint32_t page = 0, pages = kelson_scheduler_tables_pages(table); page < pages; page++)
+
 const char *kl_answer_query(const kelson_request *request);
 void kl_answer_calls(void);
 // Returns whether all messages were heard.

@@ -16,10 +16,9 @@ static kl_tree unready;
 // ---- Agents -------------------------------------------------------------------------------------
 
 // Takes in one page. `moved` gets the agents that are in another state than before.
-static bool read_agents(uint32_t page, kl_tree *moved) {
+static void read_agents(uint32_t page, kl_tree *moved) {
     kelson_scheduler_tables_agent_columns_t rows;
     kelson_scheduler_tables_agents(page, &rows);
-    if (!rows.agent.len) return false;
     framework_list_string_t names;
     kelson_scheduler_tables_resource_names(&names);
     kelson_scheduler_tables_resource_columns_t *others = kelson_alloc(names.len, sizeof *others);
@@ -59,7 +58,6 @@ static bool read_agents(uint32_t page, kl_tree *moved) {
             .supply_count = count,
         };
     }
-    return true;
 }
 
 // Has the workloads tended that have tasks on these agents, and drops those that are gone.
@@ -172,7 +170,7 @@ static const kelson_kind *kind_at(uint32_t place) {
     return NULL;
 }
 
-static bool read_workloads(uint32_t page) {
+static void read_workloads(uint32_t page) {
     kelson_scheduler_tables_workload_columns_t rows;
     kelson_scheduler_tables_workloads(page, &rows);
     for (size_t row = 0; row < rows.id.len; row++) {
@@ -193,7 +191,6 @@ static bool read_workloads(uint32_t page) {
         it->good_template_id = rows.good_template_id.ptr[row];
         kl_put(&kl_pending, it->id, 0);
     }
-    return rows.id.len > 0;
 }
 
 kelson_json kelson_spec_of(const kelson_work *work, uint64_t generation) {
@@ -325,10 +322,9 @@ const kelson_suitable *kelson_suitable_agents(const kelson_work *work, size_t *c
 
 // ---- Tasks --------------------------------------------------------------------------------------
 
-static bool read_tasks(uint32_t page) {
+static void read_tasks(uint32_t page) {
     kelson_scheduler_tables_task_columns_t rows;
     kelson_scheduler_tables_tasks(page, &rows);
-    if (!rows.id.len) return false;
     framework_list_u64_t deadlines;
     kelson_scheduler_tables_task_deadlines(page, &deadlines);
     for (size_t row = 0; row < rows.id.len; row++) {
@@ -362,7 +358,6 @@ static bool read_tasks(uint32_t page) {
         *kl_task_row(task.id, task.workload, task.slot) = task;
         kl_put(&kl_pending, task.workload, 0);
     }
-    return true;
 }
 
 bool kelson_has_ended(const kelson_task *task) {
@@ -408,9 +403,9 @@ const kelson_endpoint *kelson_endpoints(const kelson_work *work, size_t *count) 
 void kl_read_rows(void) {
     kl_arena mark = kl_scratch;
     kl_tree moved = {0};
-    for (uint32_t page = 0; read_agents(page, &moved); page++) kl_release(&kl_scratch, mark);
-    for (uint32_t page = 0; read_workloads(page); page++) kl_release(&kl_scratch, mark);
-    for (uint32_t page = 0; read_tasks(page); page++) kl_release(&kl_scratch, mark);
+    KL_FOR_PAGES(page, KL_AGENTS) read_agents(page, &moved), kl_release(&kl_scratch, mark);
+    KL_FOR_PAGES(page, KL_WORKLOADS) read_workloads(page), kl_release(&kl_scratch, mark);
+    KL_FOR_PAGES(page, KL_TASKS) read_tasks(page), kl_release(&kl_scratch, mark);
     follow_agents(&moved);
     kl_release(&kl_scratch, mark);
 }
@@ -435,12 +430,11 @@ struct kl_offer_page {
 
 kl_run *kl_find_offers(size_t *count) {
     kl_list runs = {0};
-    for (uint32_t number = 0;; number++) {
+    KL_FOR_PAGES(number, KL_OFFERS) {
         struct kl_offer_page *page = kelson_alloc(1, sizeof *page);
         page->number = number;
         kelson_scheduler_tables_offer_demands(number, &page->demands);
         framework_list_u64_t ids = page->demands.workload;
-        if (!ids.len) break;
         for (size_t from = 0, to = 0; from < ids.len; from = to) {
             while (to < ids.len && ids.ptr[to] == ids.ptr[from]) to++;
             kl_run run = {ids.ptr[from], page, from, to, runs.count};
@@ -487,17 +481,13 @@ kl_offer *kl_offers_of(const kl_run *runs, size_t run_count, size_t *count) {
 }
 
 bool kl_has_refusals(void) {
-    // These have no texts.
-    kelson_scheduler_tables_refusal_detail_columns_t details;
-    kelson_scheduler_tables_refusal_details(0, &details);
-    return details.code.len > 0;
+    return kelson_scheduler_tables_pages(KL_REFUSALS) > 0;
 }
 
 static void read_refusals(void) {
-    for (uint32_t page = 0;; page++) {
+    KL_FOR_PAGES(page, KL_REFUSALS) {
         kelson_scheduler_tables_refusal_columns_t rows;
         kelson_scheduler_tables_refusals(page, &rows);
-        if (!rows.subject.len) return;
         kelson_scheduler_tables_refusal_detail_columns_t details;
         kelson_scheduler_tables_refusal_details(page, &details);
         for (size_t row = 0; row < rows.subject.len; row++) {

@@ -105,10 +105,9 @@ static size_t answer_call(uint64_t call, kelson_request request) {
 
 void kl_answer_calls(void) {
     size_t spent = 0;
-    for (uint32_t page = 0;; page++) {
+    KL_FOR_PAGES(page, KL_CALLS) {
         kelson_scheduler_tables_call_columns_t rows;
         kelson_scheduler_tables_calls(page, &rows);
-        if (!rows.call.len) return;
         for (size_t row = 0; row < rows.call.len; row++) {
             if (spent >= KL_ROWS / 4 || !kl_has_room_for_work(CALL_BYTES)) {
                 // Those that are not answered come again.
@@ -182,10 +181,9 @@ static kl_list read_messages(const char *unheard) {
     kl_list all = {0};
     if (may_have_held) add_released(&all);
     add_stored(&all, unheard);
-    for (uint32_t page = 0;; page++) {
+    KL_FOR_PAGES(page, KL_MESSAGES) {
         kelson_scheduler_tables_message_columns_t rows;
         kelson_scheduler_tables_messages(page, &rows);
-        if (!rows.task.len) break;
         for (size_t row = 0; row < rows.task.len; row++) {
             kelson_json body = kelson_json_of(KL_TEXT(rows.body.ptr[row]));
             add_message(&all, rows.task.ptr[row], rows.message.ptr[row], body);

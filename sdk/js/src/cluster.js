@@ -6,6 +6,7 @@ import {
   Agent, OF_AGENTS, OF_TASKS, OF_WORKLOADS, Task, Workload, dropAgent, dropTask, dropWorkload,
   updateAgent, updateTask, updateWorkload,
 } from "./rows.js";
+import { TABLE } from "./tables.js";
 
 /** @import { ById, Ids } from "./ids.js" */
 /** @import { AgentColumns, Tables, TaskColumns, WorkloadColumns } from "./treaty.js" */
@@ -69,22 +70,19 @@ export class Cluster {
    * @param {Tables} tables
    */
   fetch(tables) {
-    for (let number = 0; ; number++) {
+    for (let number = 0; number < tables.pages(TABLE.agents); number++) {
       const page = tables.agents(number);
-      if (page.agent.length === 0) break;
       const resources = tables
         .resourceNames()
         .map((name, place) => ({ name, ...tables.agentResource(number, place) }));
       this.#queue(page.agent.length, (from, to) => this.#takeAgents(page, resources, from, to));
     }
-    for (let number = 0; ; number++) {
+    for (let number = 0; number < tables.pages(TABLE.workloads); number++) {
       const page = tables.workloads(number);
-      if (page.id.length === 0) break;
       this.#queue(page.id.length, (from, to) => this.#takeWorkloads(tables, page, from, to));
     }
-    for (let number = 0; ; number++) {
+    for (let number = 0; number < tables.pages(TABLE.tasks); number++) {
       const page = tables.tasks(number);
-      if (page.id.length === 0) break;
       const deadlines = tables.taskDeadlines(number);
       this.#queue(page.id.length, (from, to) => this.#takeTasks(page, deadlines, from, to));
     }

@@ -1,6 +1,7 @@
 // What a turn is shown beside rows and offers: refusals, calls and messages.
 
 import { FUEL } from "./fuel.js";
+import { TABLE } from "./tables.js";
 
 /** @import { Context } from "./context.js" */
 /** @import { ById, Ids } from "./ids.js" */
@@ -69,9 +70,8 @@ function ownerOf({ operation, subject }, { cluster }) {
  */
 export function* readCalls(context) {
   const { tables } = context.treaty;
-  for (let number = 0; ; number++) {
+  for (let number = 0; number < tables.pages(TABLE.calls); number++) {
     const { call, callSince, verb, caller } = tables.calls(number);
-    if (call.length === 0) return;
     for (const [row, id] of call.entries()) {
       const args = context.parse(tables.callArguments(id) ?? "null");
       yield [id, { verb: verb[row], args, caller: caller[row], since: callSince[row] }];
@@ -88,9 +88,8 @@ export function readMessages(context) {
   const messages = {};
   /** @type {Ids} */
   const senders = {};
-  for (let number = 0; ; number++) {
+  for (let number = 0; number < context.treaty.tables.pages(TABLE.messages); number++) {
     const page = context.treaty.tables.messages(number);
-    if (page.task.length === 0) return { messages, senders };
     // They do not come again, so their tasks must be known now, whatever that costs.
     context.spent += context.cluster.catchUp();
     page.task.forEach((id, row) => {
@@ -102,4 +101,5 @@ export function readMessages(context) {
     });
     context.spent += page.task.length * FUEL.knownRow;
   }
+  return { messages, senders };
 }

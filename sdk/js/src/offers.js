@@ -1,6 +1,7 @@
 // The offers of a turn, which stay columns until tasks are to start from them.
 
 import { FUEL } from "./fuel.js";
+import { TABLE } from "./tables.js";
 
 /** @import { Context } from "./context.js" */
 /** @import { ById, Ids } from "./ids.js" */
@@ -32,9 +33,8 @@ export function findOffers(context) {
   const offers = {};
   /** @type {Ids} */
   const offered = {};
-  for (let number = 0; ; number++) {
+  for (let number = 0; number < tables.pages(TABLE.offers); number++) {
     const { workload, generation } = tables.offerDemands(number);
-    if (workload.length === 0) return { offers, offered };
     /** @type {ReturnType<Tables["offers"]> | undefined} */
     let columns;
     const page = { generation, columns: () => (columns ??= tables.offers(number)) };
@@ -46,6 +46,7 @@ export function findOffers(context) {
     }
     context.spent += workload.length * FUEL.knownRow;
   }
+  return { offers, offered };
 }
 
 /**

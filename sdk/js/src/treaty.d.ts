@@ -17,6 +17,7 @@ export type AgentColumns = Columns<
 
 export interface Tables {
   workloads(page: number): WorkloadColumns;
+  pages(table: number): number;
   workloadSpec(workload: number, generation: number): string | null;
   workloadName(workload: number): string | null;
   tasks(page: number): TaskColumns;

@@ -10,6 +10,16 @@ from ._rows import AGENT_GONE, TASK_GONE, Agent, Task, Workload
 R = TypeVar("R", bound=tuple[Any, ...])
 
 
+# In the order of `tables.pages`.
+_TABLES = ("workloads", "tasks", "agents", "offers", "refusals", "calls", "messages")
+
+
+def pages_of(tables: Any, name: str) -> Iterator[tuple[int, Any]]:
+    """The pages of one of the call's tables, with their numbers."""
+    for number in range(tables.pages(_TABLES.index(name))):
+        yield number, getattr(tables, name)(number)
+
+
 def pages(table: Callable[[int], Any], column: str) -> Iterator[tuple[int, Any]]:
     """The pages of a table with their numbers, up to the first in which `column` is empty."""
     for number in count():
@@ -55,12 +65,12 @@ class Cluster:
     def read(self, tables: Any) -> int:
         """Takes the rows that this call is shown. Returns how many of workloads and tasks."""
         shown = 0
-        for number, page in pages(tables.agents, "agent"):
+        for number, page in pages_of(tables, "agents"):
             self._put_agents(tables, number, page)
-        for _, page in pages(tables.workloads, "id"):
+        for _, page in pages_of(tables, "workloads"):
             self._put_workloads(tables, page)
             shown += len(page.id)
-        for number, page in pages(tables.tasks, "id"):
+        for number, page in pages_of(tables, "tasks"):
             self._put_tasks(page, tables.task_deadlines(number) or repeat(0))
             shown += len(page.id)
         if self._gone:

@@ -5,7 +5,7 @@ from collections.abc import Callable, Iterable
 from functools import partial
 
 from . import _ambient
-from ._cluster import pages
+from ._cluster import pages_of
 from ._codec import Json, Refused, dumps
 from ._framework import Framework, Kind
 from ._host import Host
@@ -117,7 +117,7 @@ class Runner:
         seat, tables = self._seat, self._host.tables
         turn = seat._turn = Turn(self._host, self._state_writes)
         turn.fuel = _FUEL_OF_A_ROW * seat._cluster.read(tables)
-        for number, page in pages(tables.refusals, "subject"):
+        for number, page in pages_of(tables, "refusals"):
             seat._refused.append((page, tables.refusal_details(number)))
         if self._framework._config and seat._follow_config():
             self._tending.pending.update(seat._cluster.workloads)
@@ -132,7 +132,7 @@ class Runner:
         """Hands messages to their workloads, and keeps the rest. Returns whether all are heard."""
         cluster = self._seat._cluster
         said = self._release(turn) + self._unheard
-        for _, page in pages(self._host.tables.messages, "task"):
+        for _, page in pages_of(self._host.tables, "messages"):
             said += zip(page.task, page.message, page.body)
         by_workload: dict[int, list[_Said]] = {}
         for message in said:
@@ -204,7 +204,7 @@ class Runner:
     def _answer_calls(self, turn: Turn) -> bool:
         """Answers calls, each in a group of its own. Returns whether there was room for all."""
         tables = self._host.tables
-        for _, page in pages(tables.calls, "call"):
+        for _, page in pages_of(tables, "calls"):
             for number, since, verb, caller in zip(
                 page.call, page.call_since, page.verb, page.caller
             ):

@@ -209,6 +209,7 @@ fn reads(name: &str, a: &Arguments<'_>) -> Option<Value> {
         "tables.resource-names" => json!(tables::resource_names()),
         "tables.agent-device-ids" => json!(tables::agent_device_ids(&a.list(0), a.text(1))),
         "tables.call-arguments" => json!(tables::call_arguments(a.number(0))),
+        "tables.pages" => json!(tables::pages(a.small(0))),
         "tables.config" => json!(tables::config()),
         "outcome.bytes-left" => json!(outcome::bytes_left()),
         "outcome.operations-left" => json!(outcome::operations_left()),

@@ -173,6 +173,7 @@ static value reads(const char *name, value *a) {
     GIVES("state.list", list_string, CALL(state_list, S(0), S(1), &got), LIST(got, string));
     GIVES("limits.all", list_tuple2_string_u64, CALL(limits_all, &got), LIST(got, limit));
     if (IS("outcome.bytes-left")) return number(CALL(outcome_bytes_left));
+    if (IS("tables.pages")) return number(CALL(tables_pages, N(0)));
     if (IS("outcome.operations-left")) return number(CALL(outcome_operations_left));
     if (IS("state.bytes-left")) return number(CALL(state_bytes_left));
     if (IS("clock.now")) return number(CALL(clock_now));

@@ -53,6 +53,7 @@ var functions = map[string]any{
 	"tables.calls":                tables.Calls,
 	"tables.call-arguments":       tables.CallArguments,
 	"tables.messages":             tables.Messages,
+	"tables.pages":                tables.Pages,
 	"tables.config":               tables.Config,
 	"outcome.launch":              outcome.Launch,
 	"outcome.launch-environment":  outcome.LaunchEnvironment,

@@ -33,6 +33,9 @@ steps:
         - mod: [at: [*tasks, template-id, 0], at: [*workloads, template-id, 0]]
         - mod: [at: [*tasks, template-id, 0], at: [*workloads, good-template-id, 0]]
         - pick: [&agents {tables.agents: [0]}, agent, agent-state, agent-since, agent-deadline]
+        - tables.pages: [0]
+        - tables.pages: [3]
+        - tables.pages: [7]
       answer:
         - [[1], [1], [1], [0]]
         - [[0], [1100]]
@@ -42,6 +45,9 @@ steps:
         - 0
         - 0
         - [[2], [1], [1300], [601300]]
+        - 1
+        - 0
+        - 0
   - resume: m2
   - query:
       verb: read

@@ -19,6 +19,9 @@ import kelson.generated.Tables;
  * Caveats: that position is not stored, so a new instance starts at the first workload.
  */
 final class Seat {
+    /** The arguments of {@code tables.pages}. */
+    private static final int WORKLOADS = 0, TASKS = 1, AGENTS = 2, OFFERS = 3, REFUSALS = 4,
+        CALLS = 5;
     private record Alarm(long at, long workload) implements Comparable<Alarm> {
         @Override
         public int compareTo(Alarm other) {
@@ -65,8 +68,8 @@ final class Seat {
     }
 
     void readRows() {
-        Tables.WorkloadColumns w;
-        for (int page = 0; (w = Tables.workloads(page)).id().length > 0; page++) {
+        for (int page = 0; page < Tables.pages(WORKLOADS); page++) {
+            Tables.WorkloadColumns w = Tables.workloads(page);
             for (int i = 0; i < w.id().length; i++) {
                 boolean isRemoved = (w.workloadFlags()[i] & 1) != 0;
                 work(w.id()[i])
@@ -74,9 +77,9 @@ final class Seat {
                 pending.add(w.id()[i]);
             }
         }
-        Tables.TaskColumns t;
         Work owner = null;
-        for (int page = 0; (t = Tables.tasks(page)).id().length > 0; page++) {
+        for (int page = 0; page < Tables.pages(TASKS); page++) {
+            Tables.TaskColumns t = Tables.tasks(page);
             long[] deadlines = Tables.taskDeadlines(page);
             for (int i = 0; i < t.id().length; i++) {
                 boolean isGone = (t.taskFlags()[i] & 16) != 0;
@@ -105,8 +108,8 @@ final class Seat {
 
     private void readAgents() {
         TreeSet<Integer> changed = new TreeSet<>();
-        Tables.AgentColumns a;
-        for (int page = 0; (a = Tables.agents(page)).agent().length > 0; page++) {
+        for (int page = 0; page < Tables.pages(AGENTS); page++) {
+            Tables.AgentColumns a = Tables.agents(page);
             for (int i = 0; i < a.agent().length; i++) {
                 int agent = a.agent()[i];
                 int state = a.agentState()[i] > 3 ? 0 : a.agentState()[i];
@@ -126,7 +129,7 @@ final class Seat {
         readRows();
         if (!hasTakenTurn) findStateOwners();
         readConfig();
-        if (Tables.refusals(0).group().length > 0) {
+        if (Tables.pages(REFUSALS) > 0) {
             for (long id : lastTended) work(id).forgetStatus();
             pending.addAll(lastTended);
         }
@@ -134,7 +137,7 @@ final class Seat {
         while (!alarms.isEmpty() && alarms.first().at() <= now) {
             pending.add(alarms.pollFirst().workload());
         }
-        for (long call : Tables.calls(0).call()) {
+        for (long call : Tables.pages(CALLS) > 0 ? Tables.calls(0).call() : new long[0]) {
             if (!hasRoom(0)) break;
             Outcome.reply(0, call, new Wire.Result(false, "this framework has no commands"));
         }
@@ -169,8 +172,8 @@ final class Seat {
 
     private Map<Long, List<Placement.Offer>> readOffers() {
         Map<Long, List<Placement.Offer>> offers = new TreeMap<>();
-        Tables.OfferColumns o;
-        for (int page = 0; (o = Tables.offers(page)).offer().length > 0; page++) {
+        for (int page = 0; page < Tables.pages(OFFERS); page++) {
+            Tables.OfferColumns o = Tables.offers(page);
             Tables.OfferDemandColumns d = Tables.offerDemands(page);
             for (int i = 0; i < o.offer().length; i++) {
                 offers.computeIfAbsent(d.workload()[i], id -> new ArrayList<>()).add(

@@ -8,6 +8,10 @@ import (
 	"github.com/kelson/kelson/sdk/go/internal/wit"
 )
 
+func Pages(table uint32) uint32 {
+	return wit.Call[uint32]("tables.pages", table)
+}
+
 func Workloads(page uint32) WorkloadColumns {
 	return wit.Call[WorkloadColumns]("tables.workloads", page)
 }

@@ -9,6 +9,14 @@ import (
 	"unsafe"
 )
 
+//go:wasmimport kelson:scheduler/tables@0.1.2 pages
+func wasm_import_pages(arg0 int32) int32
+
+func Pages(table uint32) uint32 {
+	result := wasm_import_pages(int32(table))
+	return uint32(result)
+}
+
 //go:wasmimport kelson:scheduler/tables@0.1.2 workloads
 func wasm_import_workloads(arg0 int32, arg1 uintptr)
 

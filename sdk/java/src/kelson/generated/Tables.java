@@ -40,6 +40,15 @@ public final class Tables {
 
     public record SlotStatusColumns(int[] health, int[] rollout, String[] reason, String[] message, int[] healthy, int[] stale) {}
 
+    public static int pages(int table) {
+        Wire w = Wire.begin().put(table);
+        if (!w.send("tables.pages")) return pagesImport(w.intAt(0));
+        return w.int32();
+    }
+
+    @Import(module = "kelson:scheduler/tables@0.1.2", name = "pages")
+    private static native int pagesImport(int p0);
+
     public static WorkloadColumns workloads(int page) {
         Wire w = Wire.begin().put(page);
         if (!w.send("tables.workloads")) workloadsImport(w.intAt(0), w.resultArea());

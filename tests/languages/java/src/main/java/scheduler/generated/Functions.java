@@ -11,6 +11,7 @@ public final class Functions {
 
     public static Object call(String name, Arguments a) {
         switch (name) {
+            case "tables.pages" -> { return a.lift(Tables.pages(a.int32())); }
             case "tables.workloads" -> { var r = Tables.workloads(a.int32()); return Json.object("id", r.id(), "generation", r.generation(), "good-generation", r.goodGeneration(), "quarantined-generation", r.quarantinedGeneration(), "template-id", r.templateId(), "good-template-id", r.goodTemplateId(), "generation-since", r.generationSince(), "kind", r.kind(), "workload-flags", r.workloadFlags()); }
             case "tables.workload-spec" -> { return a.lift(Tables.workloadSpec(a.int64(), a.int64())); }
             case "tables.workload-name" -> { return a.lift(Tables.workloadName(a.int64())); }
