@@ -10,7 +10,7 @@ use kelson_reconciler_core::manifest::Kinds;
 
 use super::tasks::{self, Tasks};
 use crate::commands::cluster::agents;
-use crate::commands::options::kind::find_kind;
+use crate::commands::options::kind::{find_kind, nearest_kind};
 use crate::commands::options::lists::{keys, scope, status, status_named};
 use crate::commands::options::selector::SelectorFlags;
 use crate::commands::options::stale::Freshness;
@@ -19,6 +19,9 @@ use crate::commands::options::watch::WatchFlag;
 use crate::context::Context;
 use crate::exit::{Exit, Failure};
 use crate::output::{Cell, Palette, Table, eprint_line, to_yaml};
+
+/// What `get` lists besides the objects of a kind.
+const OTHER_LISTS: [&str; 3] = ["task", "agent", "node"];
 
 /// The arguments of `get`.
 #[derive(Debug, Args)]
@@ -72,9 +75,14 @@ pub(crate) async fn run(arguments: &Get, context: &Context) -> Result<Exit> {
     let kinds = kinds
         .chain(core.names())
         .chain(keys.iter().map(|it| it.kind.as_str()));
-    let word = target.to_string();
+    let (word, kinds) = (target.to_string(), Vec::from_iter(kinds));
+    let suggestion = nearest_kind(&word, &[&kinds[..], &OTHER_LISTS[..]].concat());
+    let unknown_kind = |otherwise: &str| {
+        let hint = suggestion.map_or(otherwise.to_owned(), |it| format!("did you mean {it}?"));
+        Failure::usage(format!("unknown kind {word:?}")).with_hint(hint)
+    };
     let (selecting, watching) = (&arguments.selecting, arguments.watching);
-    match (find_kind(&word, kinds), &arguments.name) {
+    match (find_kind(&word, kinds.iter().copied()), &arguments.name) {
         (Some(kind), None) => list(Some(kind), arguments, &client, context).await,
         (Some(kind), Some(name)) => {
             let target: Target = format!("{kind}/{name}").parse().map_err(Failure::usage)?;
@@ -86,10 +94,8 @@ pub(crate) async fn run(arguments: &Get, context: &Context) -> Result<Exit> {
             )
             .await
         }
-        (None, Some(_)) => Err(Failure::usage(format!("unknown kind {word:?}"))
-            .with_hint("for one task or agent, use `kelson describe`")
-            .into()),
-        (None, None) => match find_kind(&word, ["task", "agent", "node"]) {
+        (None, Some(_)) => Err(unknown_kind("for one task or agent, use `kelson describe`").into()),
+        (None, None) => match find_kind(&word, OTHER_LISTS) {
             Some("task") => {
                 tasks::run(
                     &Tasks::all(selecting.clone(), watching, arguments.freshness),
@@ -98,11 +104,23 @@ pub(crate) async fn run(arguments: &Get, context: &Context) -> Result<Exit> {
                 .await
             }
             Some(_) => agents::list::run(&client, watching, false, selecting, context).await,
+            // It is no name either, because of its capital letters.
+            None if word.parse::<Target>().is_err() => {
+                let hint = match target.suggestions(&keys).as_slice() {
+                    [] => "`kelson get` lists all objects with their kinds".to_owned(),
+                    objects => format!("did you mean {}?", objects.join(" or ")),
+                };
+                Err(unknown_kind(&hint).into())
+            }
             None => {
-                let not_a_name =
-                    |error| Failure::usage(format!("unknown kind {word:?}, and {error}"));
-                word.parse::<Target>().map_err(not_a_name)?;
-                Err(target.not_found(limit.as_ref(), &keys).into())
+                let failure = target.not_found(limit.as_ref(), &keys);
+                Err(
+                    match suggestion.filter(|_| target.suggestions(&keys).is_empty()) {
+                        Some(kind) => failure.with_hint(format!("did you mean the kind {kind}?")),
+                        None => failure,
+                    }
+                    .into(),
+                )
             }
         },
     }

@@ -1,5 +1,7 @@
 //! Kinds as users type them.
 
+use kelson_reconciler_core::manifest::nearest;
+
 /// The kind that `word` names in any letter case, in the singular or else the plural.
 pub(crate) fn find_kind<'a>(
     word: &str,
@@ -15,4 +17,11 @@ pub(crate) fn find_kind<'a>(
                 .copied()
                 .find(|kind| kind.eq_ignore_ascii_case(&singular))
         })
+}
+
+/// The kind that `word` is probably a typo of, in the singular or the plural.
+pub(crate) fn nearest_kind<'a>(word: &str, kinds: &[&'a str]) -> Option<&'a str> {
+    let spellings = [Some(word), word.strip_suffix('s')].into_iter().flatten();
+    let mut near = spellings.filter_map(|it| nearest(it, kinds.iter().copied()));
+    near.next().map(|it| it.word)
 }

@@ -227,7 +227,7 @@ impl Target {
     }
 
     /// The objects with the most similar name, of any kind.
-    fn suggestions(&self, keys: &[ObjectKey]) -> Vec<String> {
+    pub(crate) fn suggestions(&self, keys: &[ObjectKey]) -> Vec<String> {
         const MAX_SUGGESTIONS: usize = 3;
         let names = || keys.iter().map(|key| key.name.as_str());
         let Some(closest) = nearest(&self.name, names()) else {
