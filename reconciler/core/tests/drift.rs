@@ -637,6 +637,7 @@ fn a_patch_skips_a_value_that_it_cannot_write_on_its_own() {
     let loaded = load_commit(&[("web.yaml", text.as_bytes())]);
     let values = ["command", "args/0", "args/1"].map(|it| (format!("/spec/run/{it}"), json!("z")));
     let (patch, skipped) = manifest_patch(first_of(&loaded), text, values.to_vec());
-    assert_eq!(skipped, [values[0].clone(), values[2].clone()]);
-    assert!(patch.contains("-      - b\n+      - \"z\"\n"), "{patch}");
+    assert_eq!(skipped, [values[0].clone()]);
+    let edit = "-      - b\n-      - |\n-        c\n+      - \"z\"\n+      - \"z\"\n";
+    assert!(patch.ends_with(edit), "{patch}");
 }

@@ -7,7 +7,7 @@ use super::loading::commit::LoadedObject;
 use super::yaml::editor::{Editor, Placement};
 
 /// Returns a unified diff that sets each value at its JSON pointer in the object's file, and the
-/// values that were skipped because the file lacks them, or has them in a block or an anchor.
+/// values that were skipped because the file lacks them, or has them in an anchor.
 pub fn manifest_patch(
     object: &LoadedObject,
     text: &str,

@@ -75,7 +75,9 @@ impl<'a> Editor<'a> {
         let insert = || self.insert(document, pointer, value, placement);
         let candidates = match self.at(document, pointer) {
             None => vec![insert()],
-            Some(old) if old.alias_range.is_none() => vec![self.replace(old, value)],
+            Some(old) if old.alias_range.is_none() => {
+                vec![self.replace(old, value), self.replace_block(old, value)]
+            }
             // The alias may stand for a parent. Then override a merged field, or edit the anchor.
             Some(old) => vec![
                 self.replace(old, value),
@@ -179,6 +181,30 @@ impl<'a> Editor<'a> {
         self.splice([(node.alias_range.unwrap_or(node.range()), value)])
     }
 
+    /// Replaces a block scalar with its header, which the node's range excludes. A comment after
+    /// the header stays. The caller verifies the result.
+    fn replace_block(&self, node: &Node, value: &str) -> Option<String> {
+        let mut above = (1..node.position.line).rev();
+        let number = above.find(|it| !self.lines.get(*it as usize).trim().is_empty())?;
+        let line = self.lines.get(number as usize);
+        let (at, length) = line.match_indices(['|', '>']).find_map(|(at, _)| {
+            let indicators = line.get(at + 1..)?;
+            let rest = indicators.trim_start_matches(|c| matches!(c, '+' | '-' | '1'..='9'));
+            let is_last = rest.trim().is_empty() || rest.trim_start().starts_with('#');
+            is_last.then_some((at, 1 + indicators.len() - rest.len()))
+        })?;
+        let start = self.lines.start(number as usize) + at;
+        let header = Range {
+            start: self.lines.position(start),
+            end: self.lines.position(start + length),
+        };
+        let content = Range {
+            start: self.line_end(number),
+            end: self.line_end(node.end.line),
+        };
+        self.splice([(header, value), (content, "")])
+    }
+
     /// Adds a field to a mapping. The caller verifies the result.
     fn insert(
         &self,
@@ -204,19 +230,19 @@ impl<'a> Editor<'a> {
         let field = format!("{quote}{key}{quote}: {value}");
         let Some((first, last)) = fields.first().zip(fields.last()) else {
             // It is empty, or has only a merge key.
-            let depth = (parent.position.column as usize).saturating_sub(1);
             return match (self.is_flow(parent), parent.as_mapping()?.is_empty()) {
                 (true, true) => self.append_flow(parent, &field),
                 (true, false) => self.append_flow(parent, &format!("{field}, ")),
-                (false, _) => self.insert_at(parent.position, &format!("{field}\n{:depth$}", "")),
+                (false, _) => self.insert_above(parent.position, &field),
             };
         };
         let depth = (first.position().column as usize).saturating_sub(1);
         match (placement, self.is_flow(parent)) {
-            (Placement::First, true) => self.insert_at(first.position(), &format!("{field}, ")),
-            (Placement::First, false) => {
-                self.insert_at(first.position(), &format!("{field}\n{:depth$}", ""))
+            (Placement::First, true) if self.comments_above(first.position()).is_none() => {
+                self.insert_at(first.position(), &format!("{field}, "))
             }
+            (Placement::First, true) => self.insert_above(first.position(), &format!("{field},")),
+            (Placement::First, false) => self.insert_above(first.position(), &field),
             (Placement::Last, true) => self.insert_at(last.value.last(), &format!(", {field}")),
             (Placement::Last, false) => {
                 self.insert_at(self.block_end(last), &format!("\n{:depth$}{field}", ""))
@@ -234,6 +260,25 @@ impl<'a> Editor<'a> {
 
     fn insert_at(&self, at: Position, text: &str) -> Option<String> {
         self.splice([(Range::empty(at), text)])
+    }
+
+    /// Adds a line before the field that starts at `next`, and before that field's comments.
+    fn insert_above(&self, next: Position, text: &str) -> Option<String> {
+        let depth = (next.column as usize).saturating_sub(1);
+        match self.comments_above(next) {
+            Some(start) => self.insert_at(start, &format!("{:depth$}{text}\n", "")),
+            None => self.insert_at(next, &format!("{text}\n{:depth$}", "")),
+        }
+    }
+
+    /// The start of the comment lines directly above a field that starts its line.
+    fn comments_above(&self, field: Position) -> Option<Position> {
+        if indent(self.lines.at(field)) + 1 != field.column as usize {
+            return None;
+        }
+        let above = (1..field.line as usize).rev();
+        let comments = above.take_while(|it| self.lines.get(*it).trim_start().starts_with('#'));
+        Some(Position::new(comments.last()?, 1))
     }
 
     /// Appends to a list in brackets, or to an empty mapping.
@@ -370,7 +415,12 @@ mod tests {
                 Some("s:\r\n  a: |\r\n    b\r\n  k: 2\r\n# next\r\nt: 1"),
             ),
             ("s: &s {k: 1}\nt: *s\n", None),
-            ("s:\n  k: |\n    a\n", None),
+            ("s:\n  k: |\n    a\n", Some("s:\n  k: 2\n")),
+            (
+                "s:\r\n  k: >2-  # why\r\n\r\n     é\r\n\r\n    # b\r\n\r\n  # next\r\n  t: 1",
+                Some("s:\r\n  k: 2  # why\r\n\r\n  # next\r\n  t: 1"),
+            ),
+            ("s:\n  k: &k |\n    a\nt: *k\n", None),
             (
                 "d: &d {k: 1}\ns:\n  <<: *d\n",
                 Some("d: &d {k: 1}\ns:\n  k: 2\n  <<: *d\n"),
@@ -386,6 +436,29 @@ mod tests {
         ] {
             let edited = Editor::new(before).set(0, "/s/k", "2", Placement::Last);
             assert_eq!(edited.as_deref(), after);
+        }
+    }
+
+    #[test]
+    fn a_new_first_field_leaves_a_comment_with_its_field() {
+        for (before, after) in [
+            (
+                "s: # s\n  # One.\n  # Two.\n  a: 1\n",
+                "s: # s\n  k: 2\n  # One.\n  # Two.\n  a: 1\n",
+            ),
+            (
+                "s:\r\n  # All.\r\n\r\n# a\r\n  a: 1\r\n",
+                "s:\r\n  # All.\r\n\r\n  k: 2\r\n# a\r\n  a: 1\r\n",
+            ),
+            ("s: {\n  # a\n  a: 1}", "s: {\n  k: 2,\n  # a\n  a: 1}"),
+            ("# s\ns: {a: 1}", "# s\ns: {k: 2, a: 1}"),
+            (
+                "d: &d {a: 1}\ns:\n  # d\n  <<: *d\n",
+                "d: &d {a: 1}\ns:\n  k: 2\n  # d\n  <<: *d\n",
+            ),
+        ] {
+            let edited = Editor::new(before).set(0, "/s/k", "2", Placement::First);
+            assert_eq!(edited.as_deref(), Some(after));
         }
     }
 
