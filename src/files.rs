@@ -6,6 +6,7 @@ use std::os::unix::fs::DirBuilderExt as _;
 use std::path::Path;
 
 use anyhow::{Context as _, Result, bail};
+use kelson_reconciler_core::manifest::decode_text;
 
 /// Replaces a file atomically and durably, preserving its permissions.
 ///
@@ -42,6 +43,16 @@ pub(crate) fn read_bounded(path: &Path, limit: u64) -> Result<Vec<u8>> {
     Ok(content)
 }
 
+/// Reads a text file of at most `limit` bytes, in any encoding that a manifest may have.
+///
+/// # Errors
+/// It cannot be read, is longer, or is not text.
+pub(crate) fn read_text(path: &Path, limit: u64) -> Result<String> {
+    let bytes = read_bounded(path, limit)?;
+    let text = decode_text(&bytes).with_context(|| format!("cannot read {}", path.display()))?;
+    Ok(text.into_owned())
+}
+
 #[cfg(test)]
 mod tests {
     #![expect(clippy::unwrap_used, reason = "tests")]
@@ -68,6 +79,22 @@ mod tests {
         assert_eq!(read_bounded(&path, 3).unwrap(), b"new");
         assert!(read_bounded(&path, 2).is_err());
         assert_eq!(std::fs::read_dir(folder.path()).unwrap().count(), 1);
+    }
+
+    #[test]
+    fn a_text_file_is_read_without_its_byte_order_mark() {
+        let folder = tempfile::tempdir().unwrap();
+        let path = folder.path().join("x");
+        for bytes in [&b"\xef\xbb\xbfab"[..], b"\xff\xfea\0b\0", b"\xfe\xff\0a\0b"] {
+            replace(&path, bytes).unwrap();
+            assert_eq!(read_text(&path, 6).unwrap(), "ab");
+        }
+        replace(&path, b"a\n\xe9").unwrap();
+        let error = format!("{:#}", read_text(&path, 6).unwrap_err());
+        assert!(
+            error.contains("x: the file is not UTF-8 (line 2, column 1)"),
+            "{error}"
+        );
     }
 
     #[test]

@@ -64,7 +64,7 @@ pub fn install(
         true => format!("Install {package} {version}"),
         false => format!("Install {package} {version} as {name}"),
     };
-    builder.finish(instance, overlay, message)
+    builder.finish(instance, overlay.into_bytes(), message)
 }
 
 fn check_free(repository: &Repository, name: &str, hint: &str) -> Result<(), Error> {
@@ -261,8 +261,8 @@ impl<'a> Builder<'a> {
             }
         }
         if new.set != old.set {
-            let text = edit_overlay(self.repository, &old, &new)?;
-            self.overlays.insert(new.overlay(), Some(text.into()));
+            let edited = edit_overlay(self.repository, &old, &new)?;
+            self.overlays.insert(new.overlay(), Some(edited.into()));
         }
         Ok(new)
     }
@@ -281,18 +281,21 @@ impl<'a> Builder<'a> {
         Ok(shared.or(known.iter().find(|it| it.name == name)).cloned())
     }
 
-    /// Vendors all instances. `overlay` is the text of the requested one's.
+    /// Vendors all instances. `overlay` is the content of the requested one's.
     pub(crate) fn finish(
         mut self,
         mut instance: Instance,
-        overlay: String,
+        overlay: Vec<u8>,
         message: String,
     ) -> Result<Change, Error> {
         let (mut files, mut missing) = (std::mem::take(&mut self.overlays), Vec::new());
         let mut added = std::mem::take(&mut self.added);
         let everything =
             Vec::from_iter(added.iter().chain(&self.reused).chain([&instance]).cloned());
-        let overlays = added.iter().map(Instance::overlay_text).chain([overlay]);
+        let overlays = added
+            .iter()
+            .map(|it| it.overlay_text().into_bytes())
+            .chain([overlay]);
         let overlays = Vec::from_iter(overlays);
         for (one, overlay) in added.iter_mut().chain([&mut instance]).zip(overlays) {
             confinement::reject(one, confinement::base_faults(one))?;

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use kelson_reconciler_core::manifest::{Editor, Placement, pointer_join, read_value};
+use kelson_reconciler_core::manifest::{Editor, Placement, encode_like, pointer_join, read_value};
 use serde_json::Value;
 
 use crate::document::yaml;
@@ -11,12 +11,12 @@ use crate::instance::{Instance, read_overlay};
 use crate::package::bases_of;
 use crate::repository::Repository;
 
-/// The text of an instance's overlay, with the base and the options of `new`.
+/// An instance's overlay in its own encoding, with the base and the options of `new`.
 pub(crate) fn edit_overlay(
     repository: &Repository,
     old: &Instance,
     new: &Instance,
-) -> Result<String, Error> {
+) -> Result<Vec<u8>, Error> {
     let document = read_overlay(repository, &old.folder)?;
     let by_hand = |what: String| {
         let message = format!("cannot edit {} safely", document.path);
@@ -54,7 +54,8 @@ pub(crate) fn edit_overlay(
             None => by_hand(format!("remove the variable {key}")),
         })?;
     }
-    Ok(text)
+    let original = repository.read(&document.path)?.unwrap_or_default();
+    Ok(encode_like(&original, &text))
 }
 
 /// Sets or, with `None`, removes the field or list item `key` of the value at the pointer `parent`.

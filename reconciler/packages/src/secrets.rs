@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use kelson_model::secret::{KeysReport, SECRETS_DIRECTORY, SecretName, SecretStorage, key_id};
 use kelson_model::time::WallTime;
+use kelson_reconciler_core::manifest::decode_text;
 use kelson_trust::{CertificateAuthority, Plaintext, Secret, encrypt};
 
 use crate::change::Change;
@@ -262,7 +263,13 @@ impl Change {
         for namespace in ancestors(secret.namespace.as_str()) {
             let path = joined(directory, &joined(namespace, RECIPIENTS));
             if let Some(bytes) = repository.read(&path)? {
-                let text = String::from_utf8_lossy(&bytes);
+                let text = decode_text(&bytes).map_err(|error| {
+                    Error::new(
+                        Cause::Unreadable,
+                        format!("cannot read {path}: {error}"),
+                        "",
+                    )
+                })?;
                 let lines = text.lines().map(str::trim);
                 let keys = lines.filter(|it| !it.is_empty() && !it.starts_with('#'));
                 return Ok((path, keys.map(str::to_owned).collect()));

@@ -1,6 +1,7 @@
 //! What an upgrade replaces, keeps and refuses.
 
 use kelson_package_manager::{Catalog, Change, Error, Repository, UpgradeRequest, uninstall};
+use kelson_reconciler_core::manifest::encode_like;
 
 use crate::fixtures::*;
 
@@ -74,6 +75,31 @@ fn only_the_requested_values_of_the_overlay_change() {
         let upgraded = repository.edited(upgrade(&repository, &catalog, request).unwrap().files);
         assert_eq!(text(&upgraded, OVERLAY), file(after));
         assert_eq!(spec(&upgraded, "web")["instances"], 3);
+    }
+}
+
+#[test]
+fn an_overlay_keeps_its_encoding_and_a_block_scalar_is_replaced() {
+    let catalog = catalog([package("web", &[])]);
+    let repository = installed(&catalog, &request("web", &[]));
+    for mark in [&b"\xef\xbb\xbf"[..], b"\xff\xfe", b"\xfe\xff"] {
+        let file = |greeting: &str| {
+            let text = format!(
+                "apiVersion: kelson/v1\nkind: Overlay\nmetadata: {{name: web}}\nspec:\n  \
+                 deploy: true\n  bases: [web/profiles/dev.yaml]\n  vars:\n    \
+                 greeting: {greeting}\n    name: web\n"
+            );
+            encode_like(mark, &text)
+        };
+        let before = file("|\n      é\n      ü");
+        let repository = repository.edited([(OVERLAY.to_owned(), Some(before.into()))].into());
+        let request = UpgradeRequest {
+            set: settings(&["greeting=hi"]),
+            ..UpgradeRequest::default()
+        };
+        let upgraded = repository.edited(upgrade(&repository, &catalog, request).unwrap().files);
+        let after = upgraded.read(OVERLAY).unwrap().unwrap();
+        assert_eq!(after.to_vec(), file("\"hi\""));
     }
 }
 

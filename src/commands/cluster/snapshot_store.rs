@@ -93,9 +93,7 @@ impl StoreFlags {
             }
             value => Ok(value),
         };
-        let read = |path: &PathBuf| {
-            std::fs::read_to_string(path).with_context(|| format!("cannot read {}", path.display()))
-        };
+        let read = |path: &PathBuf| crate::files::read_text(path, 1 << 20);
         let password = kelson_trust::read_passphrase(passphrase_file)?
             .expose()
             .to_owned();

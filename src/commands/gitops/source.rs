@@ -25,7 +25,7 @@ use crate::commands::inspect::status::{health_tint, short_revision, sync_tint};
 use crate::commands::options::lists::{keys, status};
 use crate::context::Context;
 use crate::exit::{Exit, Failure};
-use crate::files::read_bounded;
+use crate::files::read_text;
 use crate::output::{Cell, Palette, Table, eprint_line, from_yaml, print, sanitize};
 
 /// The arguments of `source`.
@@ -362,10 +362,7 @@ impl Add {
                 .for_each(|value| put("git", field, json!(value)));
         }
         if !self.signer.is_empty() {
-            let read = |file: &PathBuf| {
-                let bytes = read_bounded(file, 16 << 10)?;
-                Ok(String::from_utf8_lossy(&bytes).trim().to_owned())
-            };
+            let read = |file: &PathBuf| Ok(read_text(file, 16 << 10)?.trim().to_owned());
             let signers: Result<Vec<String>> = self.signer.iter().map(read).collect();
             put("verify", "signers", json!(signers?));
         }

@@ -18,6 +18,7 @@ use kelson_model::reason::HoldReason;
 use kelson_model::source::SourceRecord;
 use kelson_model::time::WallTime;
 use kelson_reconciler::Mirror;
+use kelson_reconciler_core::manifest::decode_lossy;
 use kelson_reconciler_core::plan::{Plan, StepKind};
 use kelson_reconciler_core::window::closed;
 use serde::{Deserialize, Serialize};
@@ -212,7 +213,7 @@ impl SavedPlan {
 
 pub(crate) async fn run(arguments: &Apply, context: &Context) -> Result<Exit> {
     let bytes = files::read_bounded(&arguments.file, MAX_BYTES)?;
-    let saved: SavedPlan = serde_json::from_slice(&bytes).map_err(|error| {
+    let saved: SavedPlan = serde_json::from_str(&decode_lossy(&bytes)).map_err(|error| {
         Failure::usage(format!(
             "{} is not a saved plan: {error}",
             arguments.file.display()

@@ -46,17 +46,14 @@ pub(crate) async fn run(arguments: &Comment, context: &Context) -> Result<Exit> 
         .filter(|it| !it.trim().is_empty());
     let token =
         token.ok_or_else(|| Failure::usage(format!("{TOKEN_VARIABLE} is not set to a token")))?;
-    let text = files::read_bounded(&arguments.file, MAX_BYTES)?;
+    let text = files::read_text(&arguments.file, MAX_BYTES)?;
     let forge = Forge::new(
         arguments.forge,
         &arguments.api,
         &arguments.repository,
         Secret::new(token.trim()),
     );
-    let (fetcher, text) = (
-        Fetcher::with_system_roots()?,
-        String::from_utf8_lossy(&text),
-    );
+    let fetcher = Fetcher::with_system_roots()?;
     let request = arguments.request;
     let posted = forge.comment(&fetcher, request, &text).await;
     let posted = posted.map_err(failure)?;

@@ -9,7 +9,7 @@ use kelson_model::object::ObjectKey;
 use kelson_package_manager::RECORD_FILE;
 use kelson_reconciler::source::WorkTree;
 use kelson_reconciler::{DesiredState, overlay_of};
-use kelson_reconciler_core::manifest::{Kinds, LoadedObject, scaled};
+use kelson_reconciler_core::manifest::{Kinds, LoadedObject, decode_text, encode_like, scaled};
 use serde_json::{Value, json};
 
 use super::local::{open_checker, overlay_options};
@@ -187,21 +187,22 @@ impl Edit<'_> {
     /// Keeps the first candidate that changes only the count. Otherwise the file is restored.
     fn apply(&self, path: &Path, load: impl Fn() -> Result<DesiredState>) -> Result<()> {
         let failed = || format!("cannot edit {}", path.display());
-        let original = std::fs::read_to_string(path).with_context(failed)?;
+        let original = std::fs::read(path).with_context(failed)?;
+        let text = decode_text(&original).with_context(failed)?;
         let (known, mut errors) = (self.before.errors(), None);
         for candidate in scaled(
             self.object,
-            &original,
+            &text,
             self.pointer,
             self.count,
             !self.is_package,
         ) {
-            files::replace(path, candidate.as_bytes())?;
+            files::replace(path, &encode_like(&original, &candidate))?;
             let after = load();
             if after.as_ref().is_ok_and(|after| self.is_exact(after)) {
                 return Ok(());
             }
-            files::replace(path, original.as_bytes())?;
+            files::replace(path, &original)?;
             errors.get_or_insert(after?.errors());
         }
         let mut errors = errors.unwrap_or_default();

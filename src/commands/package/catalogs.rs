@@ -8,7 +8,7 @@ use kelson_package_manager::{Catalog, Origin};
 use kelson_reconciler_server::built_in_catalog;
 
 use crate::exit::Failure;
-use crate::files::read_bounded;
+use crate::files::read_text;
 use crate::output::Progress;
 
 /// Which catalog to use.
@@ -61,8 +61,7 @@ impl CatalogFlags {
     pub(super) fn origin(&self, earlier: &Origin, root: Option<&Path>) -> Result<Origin> {
         let mut keys = Vec::new();
         for file in &self.signer {
-            let bytes = read_bounded(file, 256 << 10)?;
-            keys.push(String::from_utf8_lossy(&bytes).trim().to_owned());
+            keys.push(read_text(file, 256 << 10)?.trim().to_owned());
         }
         if keys.is_empty() {
             keys = earlier.signers().to_vec();

@@ -1,6 +1,6 @@
 //! `kelson access`: manages roles, lockouts and the identity provider.
 
-use anyhow::{Context as _, Result};
+use anyhow::Result;
 use clap::{Args, Subcommand};
 use kelson_api_client::user;
 use kelson_model::access::{Role, Subject};
@@ -14,7 +14,7 @@ use kelson_model::principal::Principal;
 use super::ca::{self, Step};
 use crate::context::Context;
 use crate::exit::Exit;
-use crate::files::read_bounded;
+use crate::files::read_text;
 use crate::output::{Palette, Table, eprint_line, print, sanitize};
 
 /// Maximum size of a JWK set file.
@@ -182,10 +182,7 @@ fn provider_change(verb: &ProviderAction) -> Result<AccessChange> {
     let is_address = |keys: &&String| keys.starts_with("https://") || keys.starts_with("http://");
     let url = keys.as_ref().filter(is_address);
     let file = keys.as_ref().filter(|keys| !is_address(keys));
-    let read = |file: &String| {
-        let bytes = read_bounded(file.as_ref(), MAX_KEY_SET_BYTES)?;
-        String::from_utf8(bytes).with_context(|| format!("{file} is not a JWK set"))
-    };
+    let read = |file: &String| read_text(file.as_ref(), MAX_KEY_SET_BYTES);
     Ok(AccessChange::Provider(ProviderView {
         issuer: issuer.clone(),
         audience: audience.clone(),

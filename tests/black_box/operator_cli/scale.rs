@@ -140,3 +140,17 @@ fn a_stateful_is_scaled_by_group() {
         text.replace("count: 2", "count: 3")
     );
 }
+
+#[test]
+fn a_utf16_manifest_is_scaled_and_keeps_its_encoding() {
+    let repo = TestRepo::init().unwrap();
+    let file = |count: &str| {
+        let text = format!("\u{feff}{HEAD}\n{count}  # Süß.\n  run: {{command: a}}\n");
+        let text = text.replace('\n', "\r\n");
+        Vec::from_iter(text.encode_utf16().flat_map(u16::to_le_bytes))
+    };
+    repo.write(FILE, file("")).unwrap();
+    check(&offline(&repo), "scale web 3", 0, "to 3");
+    let written = std::fs::read(repo.path().join(FILE)).unwrap();
+    assert_eq!(written, file("  instances: 3\n"));
+}

@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use kelson_model::framework::{Ceiling, Limits};
 use kelson_model::object::Health;
 use kelson_model::quantity::{Bytes, Millis};
-use kelson_reconciler_core::manifest::{MAX_FILE_BYTES, Spans, read_document};
+use kelson_reconciler_core::manifest::{MAX_FILE_BYTES, Spans, decode_text, read_document};
 use serde::Deserialize;
 use serde_json::{Map, Value};
 use serde_path_to_error::Segment;
@@ -194,10 +194,16 @@ impl Scenario {
     pub fn read(file: &Path) -> Result<Self, String> {
         let name = file.display();
         let max_bytes = u64::try_from(MAX_FILE_BYTES).unwrap_or(u64::MAX);
-        let mut text = String::new();
+        let mut bytes = Vec::new();
         std::fs::File::open(file)
-            .and_then(|open| open.take(max_bytes + 1).read_to_string(&mut text))
+            .and_then(|open| open.take(max_bytes + 1).read_to_end(&mut bytes))
             .map_err(|error| format!("cannot read {name}: {error}"))?;
+        if bytes.len() > MAX_FILE_BYTES {
+            return Err(format!(
+                "{name}: the file is too large; at most {MAX_FILE_BYTES} bytes are read"
+            ));
+        }
+        let text = decode_text(&bytes).map_err(|error| format!("{name}: {error}"))?;
         let (value, spans) = read_document(&text)
             .map_err(|(at, words)| format!("{name}:{}:{}: {words}", at.line, at.column))?;
         Self::parse(&value, Some((file.to_owned(), spans)))
@@ -330,5 +336,14 @@ mod tests {
         let many = json!({"steps": vec!["failover"; 2 * MAX_STEPS]});
         let fault = Scenario::from_value(&many).unwrap_err();
         assert_eq!(fault, "the scenario/steps: more than 10000 steps");
+    }
+
+    #[test]
+    fn a_scenario_may_be_utf16() {
+        let folder = tempfile::tempdir().unwrap();
+        let file = folder.path().join("a.yaml");
+        let text = "\u{feff}steps:\r\n  - wait: 1s\r\n".encode_utf16();
+        std::fs::write(&file, Vec::from_iter(text.flat_map(u16::to_le_bytes))).unwrap();
+        assert_eq!(Scenario::read(&file).unwrap().steps.len(), 1);
     }
 }

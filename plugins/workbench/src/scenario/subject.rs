@@ -5,7 +5,7 @@ use std::sync::Arc;
 use kelson_model::framework::{Ceiling, Description};
 use kelson_model::id::Digest;
 use kelson_plugin_host::{Native, WasmHost};
-use kelson_reconciler_core::manifest::Kinds;
+use kelson_reconciler_core::manifest::{Kinds, decode_lossy};
 use kelson_scheduler_api::SchedulerHost as _;
 use serde::Serialize;
 
@@ -47,16 +47,18 @@ impl Verdict {
         let Some(file) = scenario.file().map(|file| file.with_extension("out")) else {
             return self;
         };
-        let failure = self
-            .failure
-            .or_else(|| match std::fs::read_to_string(&file) {
-                Ok(golden) => difference(golden.lines(), self.transcript.lines()).map(|detail| {
-                    let hint = "to accept this change, run: kelson framework test --bless";
-                    format!("{}: {detail}; {hint}", file.display())
-                }),
-                Err(error) if error.kind() == std::io::ErrorKind::NotFound => None,
-                Err(error) => Some(format!("cannot read {}: {error}", file.display())),
-            });
+        let failure =
+            self.failure
+                .or_else(|| match std::fs::read(&file).map(|it| decode_lossy(&it)) {
+                    Ok(golden) => {
+                        difference(golden.lines(), self.transcript.lines()).map(|detail| {
+                            let hint = "to accept this change, run: kelson framework test --bless";
+                            format!("{}: {detail}; {hint}", file.display())
+                        })
+                    }
+                    Err(error) if error.kind() == std::io::ErrorKind::NotFound => None,
+                    Err(error) => Some(format!("cannot read {}: {error}", file.display())),
+                });
         Self::new(self.transcript, failure)
     }
 }

@@ -71,7 +71,7 @@ pub use schema::units::{
 };
 pub use schema::validate::{ChangeValidation, SpecViolation};
 pub use yaml::editor::{Editor, Placement};
-pub use yaml::encoding::{DecodeCause, DecodeError, decode_lossy, decode_text};
+pub use yaml::encoding::{DecodeCause, DecodeError, decode_lossy, decode_text, encode_like};
 pub use yaml::parse::{
     MAX_DEPTH, MAX_FILE_BYTES, MAX_NODES, has_manifest, read_document, read_foreign, read_value,
 };

@@ -74,8 +74,7 @@ impl Layout {
         let Some(list) = lists.find(|it| it.exists()) else {
             return Ok(Vec::new());
         };
-        let bytes = files::read_bounded(&list, MAX_FILE as u64)?;
-        let text = String::from_utf8_lossy(&bytes);
+        let text = files::read_text(&list, MAX_FILE as u64)?;
         let keys = text
             .lines()
             .map(str::trim)

@@ -405,8 +405,7 @@ fn decryption_failure(secret: &SecretName, error: &kelson_trust::SecretError) ->
 }
 
 fn read_key(path: &Path) -> Result<AgeKey> {
-    let text = String::from_utf8(files::read_bounded(path, MAX_FILE as u64)?);
-    let mut text = kelson_trust::Secret::new(text.unwrap_or_default());
+    let mut text = kelson_trust::Secret::new(files::read_text(path, MAX_FILE as u64)?);
     // A development key is stored as a keyring, which ends with its private key.
     if Keyring::from_text(&text).is_some() {
         let last = text.expose().split_whitespace().next_back();

@@ -11,6 +11,7 @@ use kelson_model::object::{Namespace, is_valid_name};
 use kelson_model::secret::{
     KeysReport, MAX_FILE, SECRETS_DIRECTORY, SecretName, SecretStorage, key_id,
 };
+use kelson_reconciler_core::manifest::encode_like;
 
 use crate::exit::Failure;
 use crate::files;
@@ -187,8 +188,7 @@ pub(super) struct Recipients {
 
 impl Recipients {
     fn read(path: PathBuf) -> Result<Self> {
-        let text = files::read_bounded(&path, MAX_FILE as u64)?;
-        let text = String::from_utf8_lossy(&text).into_owned();
+        let text = files::read_text(&path, MAX_FILE as u64)?;
         for (number, line) in (1..).zip(text.lines().map(str::trim)) {
             let (what, hint) = match line {
                 _ if line.starts_with("AGE-SECRET-KEY-") => (
@@ -238,7 +238,8 @@ impl Recipients {
         if text == before.text {
             return Ok(None);
         }
-        files::replace(&path, text.as_bytes())?;
+        let original = files::read_bounded(&path, MAX_FILE as u64)?;
+        files::replace(&path, &encode_like(&original, &text))?;
         Ok(Some(path))
     }
 }
@@ -265,5 +266,17 @@ mod tests {
                 .is_err()
         );
         assert_eq!(own.read(&secret).unwrap().1, b"own");
+    }
+
+    #[test]
+    fn a_recipient_list_may_have_a_byte_order_mark() {
+        let top = tempfile::tempdir().unwrap();
+        let path = top.path().join(RECIPIENTS);
+        for mark in [&b"\xef\xbb\xbf"[..], b"\xff\xfe"] {
+            for text in ["age1pq1a\r\n", "# Ours.\r\nage1pq1a\r\n"] {
+                std::fs::write(&path, encode_like(mark, text)).unwrap();
+                assert_eq!(Recipients::read(path.clone()).unwrap().keys(), ["age1pq1a"]);
+            }
+        }
     }
 }

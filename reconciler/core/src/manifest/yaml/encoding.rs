@@ -54,7 +54,7 @@ pub fn decode_lossy(bytes: &[u8]) -> String {
 }
 
 /// Encodes a text with the encoding and the byte order mark of `original`.
-pub(crate) fn encode_like(original: &[u8], text: &str) -> Vec<u8> {
+pub fn encode_like(original: &[u8], text: &str) -> Vec<u8> {
     let (encoding, mark) = Encoding::for_bom(original).unwrap_or((UTF_8, 0));
     let mut bytes = original.get(..mark).unwrap_or_default().to_vec();
     // encoding_rs does not encode UTF-16.
