@@ -58,7 +58,7 @@ pub use dry_run::offline::{plan_source, validation};
 pub use dry_run::overlays::{OverlayLookupError, check_tree, extension_warnings, overlay_of};
 pub use dry_run::planner::{Draft, PlanOptions, Planner};
 pub use dry_run::report::PlanReport;
-pub use dry_run::source_name::{SourceNameError, resolve_source};
+pub use dry_run::source_name::{SourceNameError, resolve_source, resolve_source_in};
 pub use images::port::{ImagePort, OnProgress};
 pub use load::desired::{DesiredState, LoadOptions, Loader};
 pub use load::framework_validation::MAX_OBJECT_BYTES;

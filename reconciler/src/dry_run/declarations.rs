@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 
 use kelson_model::code::Code;
 use kelson_model::declared::{self, declares_source};
-use kelson_model::object::DesiredObject;
+use kelson_model::object::{DesiredObject, Namespace, ObjectKey};
 use kelson_model::source::{Fault, SourceRecord};
 use kelson_reconciler_core::manifest::LoadedCommit;
 use kelson_reconciler_core::observed::ObservedObject;
@@ -15,7 +15,7 @@ use kelson_reconciler_core::render::summary;
 
 use super::namespace_scope::NamespaceScope;
 use super::planner::{Draft, Planner};
-use super::source_name::resolve_source;
+use super::source_name::{resolve_source, resolve_source_in};
 use crate::dry_run::framework_changes::PredictedSource;
 use crate::dry_run::offline::plan_source;
 use crate::load::desired::DesiredState;
@@ -94,6 +94,23 @@ impl Planner<'_> {
             (name, location)
         });
         located.collect()
+    }
+
+    /// The full name of the source that `requested` means in a namespace, which may be an
+    /// Environment that only these files declare. A name that selects none is returned unchanged.
+    pub fn qualify(&self, requested: &str, namespace: &Namespace) -> String {
+        let names = self.live.sources().map(|it| it.name.as_str());
+        let existing = resolve_source_in(Some(requested), names, namespace).ok();
+        let is_settled = requested.contains('/')
+            || existing.is_some_and(|name| {
+                declared::source_key(name).is_none_or(|key| key.namespace == *namespace)
+            });
+        let own = ObjectKey::new(declared::ENVIRONMENT, namespace.clone(), requested);
+        let own = declared::source_name(&own);
+        match !is_settled && self.new_declaration(&own).is_some() {
+            true => own,
+            false => existing.unwrap_or(requested).to_owned(),
+        }
     }
 
     /// The declaration of an existing source in these files, or `None` if it is declared elsewhere.

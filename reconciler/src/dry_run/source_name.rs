@@ -1,5 +1,8 @@
 //! Resolves an abbreviated source name.
 
+use kelson_model::declared::source_key;
+use kelson_model::object::Namespace;
+
 /// A name does not select exactly one source.
 #[derive(Debug, thiserror::Error)]
 pub enum SourceNameError {
@@ -40,5 +43,68 @@ pub fn resolve_source<'a>(
             known: owned(&names),
         }),
         (None, several) => Err(SourceNameError::Ambiguous(owned(several))),
+    }
+}
+
+/// Like [`resolve_source`], but a plain name means the source that is declared in `namespace`, or
+/// else in the nearest namespace above it, if there is one.
+///
+/// # Errors
+/// When none or several match.
+pub fn resolve_source_in<'a>(
+    requested: Option<&str>,
+    names: impl Iterator<Item = &'a str>,
+    namespace: &Namespace,
+) -> Result<&'a str, SourceNameError> {
+    let names: Vec<&str> = names.collect();
+    // The `--repo` source counts as declared in `default`, where its full name comes first.
+    let is_exact = *namespace == Namespace::default_namespace()
+        && requested.is_some_and(|it| names.contains(&it));
+    let depth = |name: &str| {
+        let key = source_key(name).filter(|_| !is_exact)?;
+        (key.name.eq_ignore_ascii_case(requested?) && namespace.is_within(&key.namespace))
+            .then(|| key.namespace.as_str().len())
+    };
+    let nearest = names.iter().copied().filter_map(depth).max();
+    let candidates = names.iter().copied().filter(|it| depth(it) == nearest);
+    resolve_source(requested, candidates)
+}
+
+#[cfg(test)]
+mod tests {
+    #![expect(clippy::unwrap_used, reason = "tests")]
+    use super::*;
+
+    #[test]
+    fn a_plain_name_means_the_source_of_the_selected_namespace() {
+        let names = [
+            "dev",
+            "Environment/dev",
+            "Environment/prod",
+            "Environment/data/dev",
+            "Environment/data/prod",
+            "Environment/data/eu/prod",
+            "Environment/data/both",
+            "Source/data/both",
+            "Source/shop/web",
+        ];
+        for (requested, namespace, expected) in [
+            ("prod", "default", Some("Environment/prod")),
+            ("prod", "data", Some("Environment/data/prod")),
+            ("prod", "data/us", Some("Environment/data/prod")),
+            ("prod", "data/eu", Some("Environment/data/eu/prod")),
+            ("prod", "shop", None),
+            ("Environment/prod", "data", Some("Environment/prod")),
+            ("data/prod", "default", Some("Environment/data/prod")),
+            ("dev", "default", Some("dev")),
+            ("dev", "shop", Some("dev")),
+            ("dev", "data", Some("Environment/data/dev")),
+            ("web", "data", Some("Source/shop/web")),
+            ("both", "data", None),
+        ] {
+            let selected = namespace.parse().unwrap();
+            let found = resolve_source_in(Some(requested), names.into_iter(), &selected);
+            assert_eq!(found.ok(), expected, "{requested} in {namespace}");
+        }
     }
 }

@@ -36,13 +36,12 @@ pub(crate) async fn run(arguments: &Confirm, context: &Context) -> Result<Exit> 
             None => open_repository(Path::new("."), None),
         }
     })?;
-    let mut sources = super::source::widest_status(&client, context)
-        .await?
-        .0
-        .sources;
-    let names = sources.iter().map(|source| &*source.name);
+    let (report, _) = super::source::widest_status(&client, context).await?;
+    let mut sources = report.sources;
     let source = match arguments.source.as_deref() {
-        Some(typed) => super::source::resolve_name(Some(typed), names)?.to_owned(),
+        Some(typed) => {
+            super::source::resolve_among(Some(typed), &sources, &report.objects, context)?
+        }
         None => String::new(),
     };
     sources.retain(|it| {

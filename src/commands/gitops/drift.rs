@@ -12,7 +12,7 @@ use kelson_model::text::pluralize;
 use serde_json::Value;
 
 use super::drift_resolution::DriftResolution;
-use super::source::source_objects;
+use super::source::{object_scope, source_objects};
 use crate::commands::options::lists::scope;
 use crate::commands::options::stale::Freshness;
 use crate::commands::options::target::Target;
@@ -77,7 +77,7 @@ pub(crate) async fn run(arguments: &Drift, context: &Context) -> Result<Exit> {
     let client = arguments.freshness.apply(context.client().await?);
     // A scripted check covers all namespaces, unless one was named.
     let limit = if arguments.exit_code || arguments.source.is_some() {
-        context.explicit_namespace_filter()?
+        object_scope(arguments.source.as_deref(), &client, context).await?
     } else {
         context.namespace_filter()?
     };
@@ -100,7 +100,8 @@ pub(crate) async fn run(arguments: &Drift, context: &Context) -> Result<Exit> {
             }
         }
         if let Some(typed) = &arguments.source {
-            let own = BTreeSet::from_iter(source_objects(typed, &client, limit.as_ref()).await?);
+            let own = source_objects(typed, &client, limit.as_ref(), context).await?;
+            let own = BTreeSet::from_iter(own);
             report.items.retain(|item| own.contains(&item.object));
         }
         report

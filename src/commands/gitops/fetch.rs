@@ -50,7 +50,8 @@ pub(crate) async fn run(name: Option<&str>, limit: Millis, context: &Context) ->
         context.explicit_namespace_filter()?,
     );
     let names = source_names(&status(&client, namespace.as_ref()).await?)?;
-    let source = resolve_name_in(name, names.iter().map(String::as_str), namespace.as_ref())?;
+    let names = names.iter().map(String::as_str);
+    let source = resolve_name_in(name, names, namespace.as_ref(), &context.namespace()?)?;
     let ask = AskFetch {
         source: source.to_owned(),
     };

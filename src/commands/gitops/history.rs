@@ -21,7 +21,7 @@ use kelson_model::workload_record::WorkloadRecordView;
 use kelson_reconciler::source::{FileHistory, open_repository};
 use serde::Serialize;
 
-use super::source::SourceFlag;
+use super::source::{SourceFlag, object_scope};
 use crate::commands::inspect::status::short_revision;
 use crate::commands::options::lists::{scope, status};
 use crate::commands::options::target::{Target, task};
@@ -190,7 +190,7 @@ pub(crate) async fn run(arguments: &History, context: &Context) -> Result<Exit> 
     };
     let limit = match &arguments.object {
         Some(_) => context.namespace_filter()?,
-        None => context.explicit_namespace_filter()?,
+        None => object_scope(source.as_deref(), &client, context).await?,
     };
     // A row without objects belongs to the namespaces in which its source has objects.
     let mut sources: Option<BTreeSet<String>> = None;

@@ -22,7 +22,7 @@ use kelson_model::view::ObjectView;
 use kelson_reconciler::source::open_repository;
 
 use super::history;
-use super::source::{SourceFlag, print_result, source_objects, widest_status};
+use super::source::{SourceFlag, object_scope, print_result, source_objects, widest_status};
 use crate::commands::inspect::status::short_revision;
 use crate::commands::manifests::local::resolve_revision;
 use crate::commands::options::lists::source_statuses;
@@ -229,9 +229,11 @@ impl SuspendTarget {
         };
         let key = match &self.which.source {
             Some(typed) => {
-                let own =
-                    source_objects(typed, client, context.explicit_namespace_filter()?.as_ref())
-                        .await?;
+                let limit = object_scope(Some(typed), client, context).await?;
+                let mut own = source_objects(typed, client, limit.as_ref(), context).await?;
+                if let Some(namespace) = context.explicit_namespace_filter()? {
+                    target.prefer_namespace(&mut own, &namespace);
+                }
                 let missing = || Failure::new(Exit::Refused, format!("{typed} has no {target}"));
                 target.select(own)?.ok_or_else(missing)?
             }

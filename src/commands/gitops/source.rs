@@ -12,12 +12,12 @@ use kelson_model::declared::{self, RESERVED_KINDS, SOURCE, SourceSpec};
 use kelson_model::object::{DesiredObject, Lifecycle, Namespace, ObjectKey, Origin, is_valid_name};
 use kelson_model::overrides::{Order, Override};
 use kelson_model::quantity::Millis;
-use kelson_model::report::{SourceStatus, StatusReport};
+use kelson_model::report::{ObjectStatus, SourceStatus, StatusReport};
 use kelson_model::request::{DeclareSource, RemoveObject, Request};
 use kelson_model::spec::Spec;
 use kelson_model::text::pluralize;
 use kelson_model::view::List;
-use kelson_reconciler::{SourceNameError, resolve_source};
+use kelson_reconciler::{SourceNameError, resolve_source_in};
 use kelson_reconciler_core::manifest::{Kinds, declaration_errors};
 use serde_json::{Map, Value, json};
 
@@ -135,8 +135,7 @@ impl SourceFlag {
         if self.source.is_none() && sources.iter().any(is_own) {
             sources.retain(is_own);
         }
-        let name =
-            resolve_name(self.source.as_deref(), sources.iter().map(|it| &*it.name))?.to_owned();
+        let name = resolve_among(self.source.as_deref(), &sources, &report.objects, context)?;
         sources.retain(|it| it.name == name);
         sources
             .pop()
@@ -160,15 +159,60 @@ pub(super) async fn widest_status(
     }
 }
 
-/// Resolves a source by full name or unique suffix; by default the only source.
+/// Resolves a source by full name, by its name in the selected namespace, or by unique suffix; by
+/// default the only source.
 ///
 /// # Errors
 /// None matches, or several do.
 pub(crate) fn resolve_name<'a>(
     input: Option<&str>,
     names: impl Iterator<Item = &'a str>,
+    selected: &Namespace,
 ) -> Result<&'a str, Failure> {
-    Ok(resolve_source(input, names)?)
+    Ok(resolve_source_in(input, names, selected)?)
+}
+
+/// Like [`resolve_name`]. Of several matches, it takes the one that deploys to the selected
+/// namespace.
+pub(super) fn resolve_among(
+    input: Option<&str>,
+    sources: &[SourceStatus],
+    objects: &[ObjectStatus],
+    context: &Context,
+) -> Result<String, Failure> {
+    let selected = context.namespace()?;
+    let names = || sources.iter().map(|it| &*it.name);
+    let found = resolve_name(input, names(), &selected).or_else(|failure| {
+        let here = objects
+            .iter()
+            .filter(|it| it.namespace == selected.as_str());
+        let owners = BTreeSet::from_iter(here.filter_map(|it| it.source.as_deref()));
+        let deploying = names().filter(|it| input.is_some() && owners.contains(it));
+        resolve_name(input, deploying, &selected).map_err(|_| failure)
+    });
+    found.map(str::to_owned)
+}
+
+/// Whether a source is declared in a namespace.
+pub(crate) fn is_declared_in(source: &str, namespace: &Namespace) -> bool {
+    declared::source_key(source).is_some_and(|key| key.namespace == *namespace)
+}
+
+/// The namespace to which `-n` limits the objects of a command that may name a source. If the
+/// source is declared there, `-n` has selected the source, whose objects may be elsewhere.
+pub(super) async fn object_scope(
+    input: Option<&str>,
+    client: &Client,
+    context: &Context,
+) -> Result<Option<Namespace>, Failure> {
+    let explicit = context.explicit_namespace_filter()?;
+    let (Some(namespace), Some(_)) = (&explicit, input) else {
+        return Ok(explicit);
+    };
+    let (report, widest) = widest_status(client, context).await?;
+    let found = resolve_name(input, report.sources.iter().map(|it| &*it.name), namespace);
+    let has_selected = found.is_ok_and(|it| is_declared_in(it, namespace));
+    Ok(if has_selected { widest } else { explicit })
 }
 
 /// Like [`resolve_name`], for the sources that are visible in one namespace.
@@ -179,8 +223,9 @@ pub(crate) fn resolve_name_in<'a>(
     input: Option<&str>,
     names: impl Iterator<Item = &'a str>,
     limit: Option<&Namespace>,
+    selected: &Namespace,
 ) -> Result<&'a str, Failure> {
-    let mut result = resolve_name(input, names);
+    let mut result = resolve_name(input, names, selected);
     if let (Err(failure), Some(input), Some(namespace)) = (&mut result, input, limit)
         && failure.exit == Exit::Refused
     {
@@ -236,10 +281,11 @@ pub(crate) async fn source_objects(
     input: &str,
     client: &Client,
     limit: Option<&Namespace>,
+    context: &Context,
 ) -> Result<Vec<ObjectKey>> {
     let mut report = status(client, limit).await?;
     let names = report.sources.iter().map(|it| &*it.name);
-    let name = resolve_name_in(Some(input), names, limit)?.to_owned();
+    let name = resolve_name_in(Some(input), names, limit, &context.namespace()?)?.to_owned();
     report
         .objects
         .retain(|it| it.source.as_ref() == Some(&name));
@@ -300,7 +346,11 @@ async fn remove(name: &str, is_confirmed: bool, context: &Context) -> Result<Exi
         .iter()
         .filter(|key| declared::declares_source(&key.kind));
     let names: Vec<String> = declaring.map(declared::source_name).collect();
-    let name = resolve_name(Some(name), names.iter().map(String::as_str))?;
+    let name = resolve_name(
+        Some(name),
+        names.iter().map(String::as_str),
+        &context.namespace()?,
+    )?;
     let object =
         declared::source_key(name).ok_or_else(|| Failure::usage("no object declares it"))?;
     let object_count = report
@@ -467,7 +517,12 @@ mod tests {
     fn a_source_outside_the_namespace_is_not_reported_as_missing_everywhere() {
         let limit = Namespace::default_namespace();
         let message = |limit: Option<&Namespace>| {
-            let found = resolve_name_in(Some("team"), ["dev"].into_iter(), limit);
+            let found = resolve_name_in(
+                Some("team"),
+                ["dev"].into_iter(),
+                limit,
+                &Namespace::default_namespace(),
+            );
             found.err().map(|it| it.message).unwrap_or_default()
         };
         assert!(message(Some(&limit)).ends_with("namespace \"default\""));
@@ -482,11 +537,15 @@ mod tests {
             "Source/shop/web",
             "Source/bank/web",
         ];
-        let of = |input| resolve_name(input, names.into_iter()).ok();
+        let top = Namespace::default_namespace();
+        let of = |input| resolve_name(input, names.into_iter(), &top).ok();
         assert_eq!(of(Some("dev")), Some("dev"));
         assert_eq!(of(Some("environment/dev")), Some("Environment/dev"));
         assert_eq!(of(Some("shop/web")), Some("Source/shop/web"));
         assert_eq!([of(Some("web")), of(Some("eb")), of(None)], [None; 3]);
-        assert_eq!(resolve_name(None, ["dev"].into_iter()).ok(), Some("dev"));
+        assert_eq!(
+            resolve_name(None, ["dev"].into_iter(), &top).ok(),
+            Some("dev")
+        );
     }
 }

@@ -148,6 +148,7 @@ async fn until(
     };
     let sources = SourceSelector {
         named: arguments.source.as_deref(),
+        namespace: context.namespace()?,
         repository: repository.as_ref(),
         is_implied: arguments.revision.is_none()
             && (revision.is_some() || arguments.source.is_some()),
@@ -158,7 +159,9 @@ async fn until(
         Ok(answer) => {
             let mut report = answer?;
             let names = report.sources.iter().map(|it| &*it.name);
-            if let Ok(source) = resolve_name(sources.named, names).map(str::to_owned) {
+            if let Ok(source) =
+                resolve_name(sources.named, names, &sources.namespace).map(str::to_owned)
+            {
                 report.sources.retain(|it| it.name == source);
             }
             if arguments.revision.is_some()

@@ -6,6 +6,7 @@ use std::sync::{Arc, OnceLock};
 
 use anyhow::{Context as _, Result};
 use clap::Args;
+use kelson_model::declared::{ENVIRONMENT, source_key, source_name};
 use kelson_model::framework::{Description, Limits};
 use kelson_model::id::Digest;
 use kelson_model::object::{Namespace, ObjectKey};
@@ -15,8 +16,8 @@ use kelson_plugin_host::{HostConfig, WasmHost, command_cache_dir};
 use kelson_reconciler::source::{
     GitSource, ManifestLocation, ManifestSource, WorkTree, open_repository,
 };
-use kelson_reconciler::{Components, LoadOptions, ManifestChecker, Problem};
-use kelson_reconciler_core::manifest::FRAMEWORK;
+use kelson_reconciler::{Components, LoadOptions, ManifestChecker, Problem, resolve_source_in};
+use kelson_reconciler_core::manifest::{FRAMEWORK, LoadedCommit};
 use kelson_reconciler_server::validate_spec;
 use kelson_scheduler_api::SchedulerHost;
 use parking_lot::Mutex;
@@ -101,6 +102,18 @@ pub(crate) fn overlay_options(overlay: Option<&str>) -> LoadOptions {
     LoadOptions {
         overlay: overlay.map(str::to_owned),
         ..LoadOptions::default()
+    }
+}
+
+/// The name of the Environment that `--env` selects among the plain objects, with its namespace.
+/// A name that selects none or several is returned unchanged.
+pub(crate) fn environment_name(loaded: &LoadedCommit, name: &str, selected: &Namespace) -> String {
+    let keys = loaded.objects.iter().map(|it| &it.desired.key);
+    let names = Vec::from_iter(keys.filter(|it| it.kind == ENVIRONMENT).map(source_name));
+    let found = resolve_source_in(Some(name), names.iter().map(String::as_str), selected);
+    match found.ok().and_then(source_key) {
+        Some(key) => format!("{}/{}", key.namespace, key.name),
+        None => name.to_owned(),
     }
 }
 

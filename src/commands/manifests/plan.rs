@@ -80,8 +80,10 @@ pub(crate) async fn run(arguments: &Plan, context: &Context) -> Result<Exit> {
         compare_options: kelson_package_manager::immutable_options,
         now: now_wall(),
     };
+    let (namespace, requested) = (context.namespace()?, arguments.source.as_deref());
+    let source = requested.map(|it| planner.qualify(it, &namespace));
     let options = PlanOptions {
-        source: arguments.source.as_deref(),
+        source: source.as_deref(),
         is_saved: arguments.out.is_some(),
         images: None,
     };

@@ -6,7 +6,7 @@ use kelson_model::report::API_VERSION;
 use kelson_reconciler::{DesiredState, overlay_of};
 use serde_json::{Value, json};
 
-use super::local::{ManifestFlags, open_checker, overlay_options};
+use super::local::{ManifestFlags, environment_name, open_checker, overlay_options};
 use super::validate::render_warning;
 use crate::context::Context;
 use crate::exit::{Exit, Failure};
@@ -38,7 +38,8 @@ pub(crate) fn run(arguments: &Render, context: &Context) -> Result<Exit> {
     };
     let mut desired = load(arguments.place.overlay.as_deref())?;
     if let Some(name) = &arguments.env {
-        match overlay_of(&desired.loaded, name) {
+        let name = environment_name(&desired.loaded, name, &context.namespace()?);
+        match overlay_of(&desired.loaded, &name) {
             Ok(overlay) => desired = load(overlay.as_deref())?,
             // It may be defined in an invalid file, which is reported below.
             Err(_) if !desired.loaded.faults.is_empty() => {}

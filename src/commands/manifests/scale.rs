@@ -12,7 +12,7 @@ use kelson_reconciler::{DesiredState, overlay_of};
 use kelson_reconciler_core::manifest::{Kinds, LoadedObject, decode_text, encode_like, scaled};
 use serde_json::{Value, json};
 
-use super::local::{open_checker, overlay_options};
+use super::local::{environment_name, open_checker, overlay_options};
 use crate::commands::options::target::Target;
 use crate::context::Context;
 use crate::exit::{Exit, Failure};
@@ -61,13 +61,25 @@ pub(crate) fn run(arguments: &Scale, context: &Context) -> Result<Exit> {
     let load = |overlay: Option<&str>| {
         checker.check(&open()?, &Default::default(), overlay_options(overlay))
     };
+    let mut has_selected_environment = false;
     let overlay = match &arguments.env {
-        Some(name) => overlay_of(&load(None)?.desired.loaded, name)
-            .map_err(|error| Failure::usage(error.to_string()))?,
+        Some(name) => {
+            let (plain, selected) = (load(None)?.desired.loaded, context.namespace()?);
+            let name = environment_name(&plain, name, &selected);
+            has_selected_environment = name
+                .rsplit_once('/')
+                .is_some_and(|it| it.0 == selected.as_str());
+            overlay_of(&plain, &name).map_err(|error| Failure::usage(error.to_string()))?
+        }
         None => arguments.overlay.clone(),
     };
     let before = load(overlay.as_deref())?;
-    let object = find(&arguments.object, &before.desired, context)?;
+    let object = find(
+        &arguments.object,
+        &before.desired,
+        has_selected_environment,
+        context,
+    )?;
     let key = &object.desired.key;
     let pointer = count_pointer(object, &before.kinds, arguments.group.as_deref())?;
     let previous = object
@@ -106,9 +118,11 @@ pub(crate) fn run(arguments: &Scale, context: &Context) -> Result<Exit> {
     Ok(Exit::Success)
 }
 
+/// If `-n` has selected the Environment, the workload may be in another namespace.
 fn find<'a>(
     target: &Target,
     desired: &'a DesiredState,
+    has_selected_environment: bool,
     context: &Context,
 ) -> Result<&'a LoadedObject> {
     let limit = context.explicit_namespace_filter()?;
@@ -117,7 +131,14 @@ fn find<'a>(
         .objects
         .iter()
         .map(|it| it.desired.key.clone());
-    let keys = keys.filter(|key| limit.as_ref().is_none_or(|it| *it == key.namespace));
+    let mut keys = Vec::from_iter(keys);
+    match &limit {
+        Some(namespace) if has_selected_environment => {
+            target.prefer_namespace(&mut keys, namespace)
+        }
+        Some(namespace) => keys.retain(|key| key.namespace == *namespace),
+        None => {}
+    }
     if let Some(object) = target
         .select(keys)?
         .and_then(|key| desired.loaded.object(&key))

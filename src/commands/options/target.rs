@@ -134,6 +134,17 @@ impl Target {
         .into())
     }
 
+    /// Keeps only the keys in a namespace, if one of those matches.
+    pub(crate) fn prefer_namespace(&self, keys: &mut Vec<ObjectKey>, namespace: &Namespace) {
+        let is_here = |key: &ObjectKey| key.namespace == *namespace;
+        if keys
+            .iter()
+            .any(|it| is_here(it) && self.matches(&it.kind, &it.name))
+        {
+            keys.retain(is_here);
+        }
+    }
+
     /// Resolves the target against the kernel's objects.
     ///
     /// # Errors

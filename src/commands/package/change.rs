@@ -246,6 +246,8 @@ pub(super) struct Session<'a> {
     pub(super) context: &'a Context,
     pub(super) checker: ManifestChecker,
     pub(super) checkout: Checkout,
+    /// The full name of the source that `--source` selects.
+    pub(super) source: Option<String>,
     /// The cluster, or why there is none.
     pub(super) cluster: Result<Cluster, String>,
 }
@@ -258,8 +260,12 @@ impl<'a> Session<'a> {
             Err(error) if flags.wait => return Err(error),
             cluster => cluster.map_err(|error| error.to_string()),
         };
+        let (namespace, mut source) = (context.namespace()?, flags.source.clone());
+        if let (Some(name), Ok(cluster)) = (&mut source, &cluster) {
+            *name = cluster.qualify(name, &namespace, &checker);
+        }
         if let (None, Ok(cluster)) = (&flags.path, &cluster)
-            && let Some(directory) = cluster.directory(flags.source.as_deref(), &checker)
+            && let Some(directory) = cluster.directory(source.as_deref(), &checker)
         {
             checkout = Checkout::open(Some(&directory))?;
         }
@@ -268,6 +274,7 @@ impl<'a> Session<'a> {
             context,
             checker,
             checkout,
+            source,
             cluster,
         })
     }
@@ -379,7 +386,7 @@ impl<'a> Session<'a> {
                 objects: &checked.objects,
                 is_removal: action == Action::Uninstall,
                 revision: &checkout.head()?,
-                source: flags.source.as_deref(),
+                source: self.source.as_deref(),
                 timeout: flags.timeout,
             };
             progress::wait(&goal, &cluster.client, self.context).await?;

@@ -56,7 +56,7 @@ impl Session<'_> {
         let location = cluster::location(Some(after.directory()));
         let mut checked = Checked::default();
         let options = PlanOptions {
-            source: self.flags.source.as_deref(),
+            source: self.source.as_deref(),
             ..PlanOptions::default()
         };
         let planner = self

@@ -79,6 +79,18 @@ impl Cluster {
         })
     }
 
+    /// The full name of the source that `name` means in a namespace, if that can be determined.
+    pub(super) fn qualify(
+        &self,
+        name: &str,
+        namespace: &Namespace,
+        checker: &ManifestChecker,
+    ) -> String {
+        let location = location(None);
+        let planner = self.planner(&location, checker);
+        planner.map_or_else(|| name.to_owned(), |it| it.qualify(name, namespace))
+    }
+
     /// The manifest directory that the cluster is configured to read.
     pub(super) fn directory(
         &self,

@@ -2,6 +2,7 @@
 
 mod contexts;
 mod cordon;
+mod environments;
 mod explain;
 mod listing;
 mod plan;

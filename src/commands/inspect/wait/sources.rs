@@ -3,7 +3,7 @@
 use anyhow::Result;
 use kelson_model::declared;
 use kelson_model::id::Revision;
-use kelson_model::object::Health;
+use kelson_model::object::{Health, Namespace};
 use kelson_model::overrides::Order;
 use kelson_model::reason::KeptReason;
 use kelson_model::report::{SourceStatus, StatusReport};
@@ -12,12 +12,14 @@ use kelson_model::time::WallTime;
 use kelson_reconciler::source::GitSource;
 
 use super::verdict::{Verdict, WaitCondition, Wanted, evaluate};
-use crate::commands::gitops::source::{resolve_name, source_names};
+use crate::commands::gitops::source::{is_declared_in, resolve_name, source_names};
 
 /// The criteria that select the relevant sources.
 pub(super) struct SourceSelector<'a> {
     /// The value of `--source`.
     pub(super) named: Option<&'a str>,
+    /// The namespace in which that name is looked up first.
+    pub(super) namespace: Namespace,
     /// The local repository.
     pub(super) repository: Option<&'a GitSource>,
     /// Whether the wanted revision is implied by the local head instead of given.
@@ -67,8 +69,10 @@ impl SourceSelector<'_> {
             let why = why.or_else(|| source.overrides.last().map(ToString::to_string));
             // Later steps, such as a promotion, depend on the source health that the kernel has
             // recorded.
-            let is_whole =
-                self.named.is_some() && condition.target.is_none() && condition.namespace.is_none();
+            let limit = condition.namespace.as_ref();
+            let is_whole = self.named.is_some()
+                && condition.target.is_none()
+                && limit.is_none_or(|it| is_declared_in(&source.name, it));
             let is_unconfirmed =
                 is_whole && condition.what == Wanted::Healthy && source.health != Health::Healthy;
             let suspended = suspended(&source, &condition).filter(|_| is_whole);
@@ -125,7 +129,8 @@ impl SourceSelector<'_> {
                     .as_ref()
                     .is_some_and(|it| it.applied.is_none() && it.held.is_none())
                     || names.is_empty();
-                let name = match resolve_name(Some(input), names.iter().map(String::as_str)) {
+                let names = names.iter().map(String::as_str);
+                let name = match resolve_name(Some(input), names, &self.namespace) {
                     Err(_) if is_early => input.to_owned(),
                     name => name?.to_owned(),
                 };

@@ -144,6 +144,7 @@ fn a_pending_change_to_a_suspended_object_fails_the_wait() {
         report.sources = report.source.iter().cloned().collect();
         let sources = SourceSelector {
             named: Some("dev"),
+            namespace: kelson_model::object::Namespace::default_namespace(),
             repository: None,
             is_implied: false,
         };
@@ -178,6 +179,7 @@ fn an_object_is_not_healthy_until_the_pinned_revision_is_applied() {
         report.sources = report.source.iter().cloned().collect();
         let sources = SourceSelector {
             named: None,
+            namespace: kelson_model::object::Namespace::default_namespace(),
             repository: None,
             is_implied: false,
         };
