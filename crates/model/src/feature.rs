@@ -190,6 +190,8 @@ features! {
     HostAccess = 5, before: "the field is rejected, and edits are not checked";
     /// A scheduler imports the host's functions for slots and demand, of scheduler API 0.1.2.
     HostPlanning = 5, before: "its framework waits, because older members cannot load it";
+    /// An Environment without `may` has the Route grants of the source that declares it.
+    InheritedRouteGrants = 5, before: "it has none";
     /// `publish` filters the ports of a task in its node's network.
     PortFilters = 5, before: "the template is rejected";
     /// Generations are grouped into releases, which a rollback restores.

@@ -10,6 +10,7 @@
 //! needs a newer version out of the log.
 
 use kelson_model::agent::{AgentDescription, Devices};
+use kelson_model::declared::Tenancy;
 use kelson_model::feature::Feature;
 use kelson_model::overrides::Order;
 use kelson_model::resources::CustomResources;
@@ -64,6 +65,14 @@ pub(crate) fn check_namespace_fields(version: u32, spec: &Spec) -> Result<(), St
         }
     }
     Ok(())
+}
+
+/// Removes the Route grants that an Environment inherits. It used to need its own.
+pub(crate) fn restrict_tenancy(version: u32, mut tenancy: Tenancy) -> Tenancy {
+    if !Feature::InheritedRouteGrants.is_in(version) {
+        tenancy.revoke_inherited_routes();
+    }
+    tenancy
 }
 
 /// Whether the failure of an active component is ignored. It used to count only on probation.

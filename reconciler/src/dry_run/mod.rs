@@ -15,6 +15,7 @@ pub(crate) mod images;
 pub(crate) mod namespace_scope;
 pub(crate) mod offline;
 pub(crate) mod overlays;
+mod permissions;
 pub(crate) mod planner;
 pub(crate) mod report;
 pub(crate) mod source_name;

@@ -36,6 +36,7 @@ mod listing;
 mod location;
 mod object_id;
 mod path;
+mod remotes;
 mod repository;
 mod selection;
 mod skipped;

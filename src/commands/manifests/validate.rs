@@ -7,7 +7,7 @@ use kelson_model::source::Fault;
 use kelson_model::text::pluralize;
 use kelson_reconciler::source::{ManifestSource, WorkTree};
 use kelson_reconciler::validation;
-use kelson_reconciler_core::manifest::{Kinds, fix};
+use kelson_reconciler_core::manifest::{Kinds, fix, sort_and_truncate};
 use kelson_reconciler_core::render::replacement;
 
 use super::local::{ManifestFlags, open_checker, overlay_options};
@@ -39,7 +39,7 @@ pub(crate) struct Validate {
 pub(crate) fn run(arguments: &Validate, context: &Context) -> Result<Exit> {
     let _progress = Progress::start("Validating");
     let schedulers = open_checker()?;
-    let check = |source: &dyn ManifestSource| -> Result<(Validation, Kinds)> {
+    let check_manifests = |source: &dyn ManifestSource| -> Result<(Validation, Kinds)> {
         let Some(overlay) = &arguments.place.overlay else {
             return anyhow::Ok(schedulers.check_all(source)?);
         };
@@ -50,6 +50,17 @@ pub(crate) fn run(arguments: &Validate, context: &Context) -> Result<Exit> {
             .warnings
             .extend(kelson_reconciler::extension_warnings(source)?);
         Ok((found, checked.kinds))
+    };
+    let check = |source: &dyn ManifestSource| -> Result<(Validation, Kinds)> {
+        let (mut found, kinds) = check_manifests(source)?;
+        for error in schedulers.permission_errors(&arguments.place.location())? {
+            if !found.errors.contains(&error) {
+                found.errors.push(error);
+            }
+        }
+        found.errors = sort_and_truncate(found.errors);
+        found.valid = found.errors.is_empty();
+        Ok((found, kinds))
     };
     let source = arguments.place.open()?;
     let (mut validation, kinds) = check(source.as_ref())?;

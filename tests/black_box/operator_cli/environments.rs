@@ -1,8 +1,9 @@
-//! Environments of one name in several namespaces.
+//! How commands find an Environment, and what `validate` knows of its permissions.
 
 use kelson_testkit::{Dev, TestRepo};
 
 use super::support::{SLEEPER, check, offline};
+use crate::cluster::DEADLINE;
 use crate::images::manifest;
 
 /// The Environment `prod` of a namespace, with its overlay, which deploys to `target`.
@@ -83,4 +84,74 @@ fn cluster_commands_take_the_environment_of_the_selected_namespace() {
         0,
         "\"Environment/bank/prod\"",
     );
+}
+
+/// A Service and its Route, in a directory.
+fn write_site(repo: &TestRepo, directory: &str) {
+    let service = manifest(
+        "Service",
+        "web",
+        &format!("{SLEEPER}, ports: [{{name: http}}]"),
+    );
+    let rules = "hosts: [site.test], rules: [{path: /, service: web, port: http}]";
+    let text = service + &manifest("Route", "site", rules);
+    repo.write(&format!("{directory}/site.yaml"), text).unwrap();
+}
+
+#[test]
+fn validate_and_the_cluster_agree_on_what_an_environment_may_manage() {
+    let repo = TestRepo::init().unwrap();
+    write_site(&repo, "kelson/base");
+    let dev = Dev::builder().repo(repo.path()).start().unwrap();
+    let commit = |may: &str| {
+        let text = manifest("Overlay", "qa", "bases: [base], namespace: qa")
+            + &manifest("Environment", "qa", &format!("overlay: qa{may}"));
+        repo.commit_file("kelson/qa.yaml", text, "qa").unwrap();
+    };
+    for (may, denial) in [
+        (
+            ", may: {namespaces: [qa]}",
+            "Environment/qa has no grant for Routes",
+        ),
+        (
+            ", may: {namespaces: [shop]}",
+            "may not manage the namespace qa",
+        ),
+    ] {
+        commit(may);
+        check(&offline(&repo), "validate", 1, denial);
+        check(&offline(&repo), "validate --overlay qa", 1, denial);
+        dev.wait_until(denial, DEADLINE, |status| {
+            status.to_string().contains(denial)
+        })
+        .unwrap();
+    }
+    commit("");
+    check(&offline(&repo), "validate", 0, "valid");
+    let has_route = |status: &serde_json::Value| {
+        let mut objects = status["objects"].as_array().into_iter().flatten();
+        objects.any(|it| it["kind"] == "Route")
+    };
+    dev.wait_until("the Route", DEADLINE, has_route).unwrap();
+}
+
+#[test]
+fn validate_checks_a_source_only_if_it_reads_this_repository() {
+    let repo = TestRepo::init().unwrap();
+    write_site(&repo, "teams/shop");
+    repo.git(&["remote", "add", "origin", "git@git.test:fleet.git"])
+        .unwrap();
+    for (name, may, code) in [
+        ("fleet", "", 1),
+        ("fleet", ", may: {kinds: ['*', Route]}", 0),
+        ("other", "", 0),
+    ] {
+        let spec = format!("git: {{url: 'https://git.test/{name}', path: teams/shop}}{may}");
+        repo.write("kelson/shop.yaml", manifest("Source", "shop", &spec))
+            .unwrap();
+        let expected = ["valid", "Source/shop has no grant for Routes"][usize::from(code == 1)];
+        for line in ["validate", "validate --path teams/shop"] {
+            check(&offline(&repo), line, code, expected);
+        }
+    }
 }

@@ -340,6 +340,8 @@ pub struct SourcePermissions {
     auth_urls: Vec<String>,
     backup_urls: Vec<String>,
     host_access: bool,
+    /// Whether its Routes are limited only by the sources above it.
+    inherits_routes: bool,
 }
 
 const ORDINARY: &str = "*";
@@ -358,6 +360,7 @@ impl SourcePermissions {
                 auth_urls: Vec::new(),
                 backup_urls: Vec::new(),
                 host_access: false,
+                inherits_routes: false,
             };
         };
         let is_top = key.namespace == Namespace::default_namespace();
@@ -378,6 +381,7 @@ impl SourcePermissions {
             auth_urls: may.auth_urls,
             backup_urls: may.backup_urls,
             host_access: may.host_access,
+            inherits_routes: route_grants::is_inherited(key, spec),
         }
     }
 

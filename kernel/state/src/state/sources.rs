@@ -30,10 +30,14 @@ impl State {
 
     /// A source's permissions; `None` if it is no longer declared.
     pub fn tenancy(&self, source: &str) -> Option<Tenancy> {
-        Tenancy::resolve(source, |key| {
+        let tenancy = Tenancy::resolve(source, |key| {
             let object = self.objects.get(key)?;
             Some((&object.spec, object.source.as_deref()))
-        })
+        })?;
+        Some(crate::compat::restrict_tenancy(
+            self.cluster_version,
+            tenancy,
+        ))
     }
 
     /// The digest of the directory and overlay that a source deploys.

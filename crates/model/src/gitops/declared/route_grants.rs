@@ -1,15 +1,37 @@
 //! What a source needs a grant for in a Route.
 
-use super::{Tenancy, has_prefix, source_name};
-use crate::object::Namespace;
+use super::{ENVIRONMENT, SourcePermissions, Tenancy, has_prefix, source_name};
+use crate::object::{Namespace, ObjectKey};
 use crate::route::{ROUTE, RouteSpec};
 use crate::route_validation::RouteError;
+use crate::spec::Spec;
+
+/// Whether a declaration has the Route grants of the source that declares it. That holds for an
+/// Environment without `may` that reads the same repository, whose authors have them anyway.
+pub(super) fn is_inherited(key: &ObjectKey, spec: &Spec) -> bool {
+    key.kind == ENVIRONMENT
+        && ["/may", "/source"]
+            .iter()
+            .all(|it| spec.pointer(it).is_none())
+}
 
 impl Tenancy {
+    /// Makes every source of the chain need Route grants of its own.
+    pub fn revoke_inherited_routes(&mut self) {
+        for (_, permissions) in &mut self.chain {
+            permissions.inherits_routes = false;
+        }
+    }
+
+    /// The declarations that limit its Routes.
+    fn route_limits(&self) -> impl Iterator<Item = &(ObjectKey, SourcePermissions)> {
+        self.chain.iter().filter(|(_, it)| !it.inherits_routes)
+    }
+
     /// Why it may not set objects of the built-in kind Route. That kind is not among
     /// [`super::RESERVED_KINDS`], because `*` covers a framework's kind of the same name.
     pub fn route_denial(&self) -> Option<String> {
-        let mut chain = self.chain.iter();
+        let mut chain = self.route_limits();
         let (declaring, _) = chain.find(|(_, it)| !it.kinds.iter().any(|kind| kind == ROUTE))?;
         Some(format!(
             "{} has no grant for Routes",
@@ -23,7 +45,7 @@ impl Tenancy {
         namespace: &Namespace,
         spec: &RouteSpec,
     ) -> Option<RouteError> {
-        self.chain.iter().find_map(|(declaring, may)| {
+        self.route_limits().find_map(|(declaring, may)| {
             let name = source_name(declaring);
             let may_listen = |port| may.tcp_ports.iter().any(|it| [0, port].contains(it));
             let mut listeners = spec.tcp.iter().enumerate();

@@ -103,6 +103,37 @@ fn a_declared_source_needs_a_grant_for_routes() {
 }
 
 #[test]
+fn an_environment_without_permissions_has_the_route_grants_of_its_declarer() {
+    let is_accepted = |mut world: World, declarer: &str, spec| {
+        accept(
+            &mut world,
+            declarer,
+            vec![declaring("Environment", "qa", spec)],
+        );
+        let command = world.stage("Environment/qa", vec![route("shop", "a.test")], Vec::new());
+        !matches!(world.apply(command), kelson_state::Reply::Refused(_))
+    };
+    let plain = || json!({"overlay": "qa"});
+    let shop = |kinds| with_shop(json!({"may": {"kinds": kinds}}));
+    assert!(is_accepted(World::new(), "dev", plain()));
+    assert!(is_accepted(
+        shop(json!(["*", "Environment", "Route"])),
+        SHOP,
+        plain()
+    ));
+    assert!(!is_accepted(
+        shop(json!(["*", "Environment"])),
+        SHOP,
+        plain()
+    ));
+    assert!(!is_accepted(World::at(4), "dev", plain()));
+    let limited = json!({"overlay": "qa", "may": {"namespaces": ["shop"]}});
+    assert!(!is_accepted(World::new(), "dev", limited));
+    let foreign = json!({"overlay": "qa", "source": "shop"});
+    assert!(!is_accepted(with_shop(json!({})), "dev", foreign));
+}
+
+#[test]
 fn manual_edits_are_validated_and_only_an_administrator_changes_hosts() {
     let mut world = World::new();
     world.commit(
