@@ -3,6 +3,7 @@
 use std::future::Future;
 use std::path::PathBuf;
 use std::sync::{Arc, Weak};
+use std::time::Duration;
 
 use kelson_model::agent::AgentDescription;
 use kelson_model::capability::Capability;
@@ -16,6 +17,7 @@ use crate::certificates::run_renewal;
 use crate::conditions::Conditions;
 use crate::config::{AgentConfig, AgentError, ShutdownMode};
 use crate::connection::{AssignmentProgress, SessionContext, channel, run_connection};
+use crate::departure::Departure;
 use crate::driver::remove_firewall;
 use crate::identity::{Identity, lock_directory};
 use crate::isolation::Isolation;
@@ -27,6 +29,9 @@ use crate::proxy::{self, Supervision};
 use crate::recovery::recover;
 use crate::shim_binary;
 use crate::supervisor::{Supervisor, SupervisorEvent};
+
+/// How long a departing agent waits for the kernel to remove it.
+const REMOVAL_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// A running agent.
 ///
@@ -43,6 +48,8 @@ pub struct Agent {
     isolation: Isolation,
     layout: Layout,
     launcher: Weak<Launcher>,
+    departure: Departure,
+    links: watch::Receiver<Option<proxy::Link>>,
 }
 
 impl Agent {
@@ -57,7 +64,7 @@ impl Agent {
         let (dialer, authorities) = (config.kernel.clone(), config.ca_updates.clone());
         let replace = config.upgrade_requested.clone();
         let (network, is_strict) = (config.proxy.clone(), config.requires_listeners);
-        let minimum_free = config.minimum_free;
+        let (minimum_free, departure) = (config.minimum_free, config.departure.clone());
         let kernel = channel(&dialer);
         let prepared = tokio::task::spawn_blocking(move || Prepared::new(config, kernel)).await;
         let prepared = prepared.map_err(|_| AgentError::UnexpectedExit("its preparation"))??;
@@ -94,11 +101,16 @@ impl Agent {
             link.subscribe(),
         );
         supervisor.adopt(recovered);
+        departure.bind(notices.clone());
         crate::backup::resume_interrupted(&prepared.launcher.layout);
         let launcher = Arc::clone(&prepared.launcher);
         let root = launcher.layout.root().to_owned();
         proxy.spawn(crate::usage_history::record(root, notices.clone()));
-        proxy.spawn(run_renewal(Arc::clone(&launcher), notices.clone(), links));
+        proxy.spawn(run_renewal(
+            Arc::clone(&launcher),
+            notices.clone(),
+            links.clone(),
+        ));
         let pressure = Monitor::new(launcher, notices.clone(), conditions.clone(), minimum_free);
         let (registered, registered_receiver) = watch::channel(None);
         let attachment = SessionContext {
@@ -118,6 +130,7 @@ impl Agent {
             ca_updates: authorities,
             upgrade_requested: replace,
             link,
+            departure: departure.clone(),
         };
         Ok(Self {
             registered: registered_receiver,
@@ -130,6 +143,8 @@ impl Agent {
             isolation: prepared.launcher.isolation.clone(),
             layout: prepared.launcher.layout.clone(),
             launcher: Arc::downgrade(&prepared.launcher),
+            departure,
+            links,
         })
     }
 
@@ -159,9 +174,16 @@ impl Agent {
     /// to the kernel, if it is connected.
     pub async fn stop(mut self, mode: ShutdownMode) {
         self.pressure.abort();
+        self.departure.mark_stopping();
         let _ = self.notices.send(SupervisorEvent::Shutdown(mode)).await;
         if !self.supervisor.is_finished() {
             let _ = (&mut self.supervisor).await;
+        }
+        if mode == ShutdownMode::StopTasks && self.departure.is_final() {
+            let closed = self.links.wait_for(Option::is_none);
+            if tokio::time::timeout(REMOVAL_TIMEOUT, closed).await.is_err() {
+                tracing::warn!("the kernel has not removed this agent yet");
+            }
         }
         self.connection.abort();
         if let Some(launcher) = self.launcher.upgrade() {

@@ -12,6 +12,7 @@ use kelson_shim::account::Account;
 use kelson_trust::Dialer;
 use tokio::sync::watch;
 
+use crate::departure::Departure;
 use crate::driver::ContainerSettings;
 use crate::log_retention::LogRetention;
 use crate::pressure::MinimumFree;
@@ -75,6 +76,8 @@ pub struct AgentConfig {
     /// What happens to the tasks if the kernel does not know this agent or belongs to another
     /// cluster.
     pub on_rejection: ShutdownMode,
+    /// Drains the running agent, if it has the attribute of an ephemeral one.
+    pub departure: Departure,
 }
 
 impl AgentConfig {
@@ -112,6 +115,7 @@ impl AgentConfig {
             ca_updates: watch::Sender::new(Index(0)),
             upgrade_requested: watch::Sender::new(false),
             on_rejection: ShutdownMode::LeaveTasks,
+            departure: Departure::default(),
         }
     }
 }

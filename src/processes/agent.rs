@@ -108,7 +108,7 @@ struct Run {
     /// Use defaults for omitted flags, instead of their values from the last start
     #[arg(long)]
     reset_settings: bool,
-    /// Leave tasks running on a shutdown signal (the default)
+    /// Leave tasks running on a shutdown signal (the default, unless the agent is ephemeral)
     #[arg(long, conflicts_with = "stop_tasks")]
     keep_tasks: bool,
     /// Stop tasks on a shutdown signal or when the cluster is gone, instead of leaving them for the
@@ -228,7 +228,7 @@ async fn start(arguments: Run) -> Result<Exit> {
 
 /// Runs the agent until it shuts down or is ordered to replace its binary.
 async fn serve(running: &RunningBinary, arguments: Run) -> Result<Option<ReplacementOrder>> {
-    let mut signals = ShutdownSignals::watch(arguments.supervised)?;
+    let mut signals = ShutdownSignals::watch(arguments.supervised)?.with_restart()?;
     let authorities = watch::Sender::new(Index(0));
     let given = arguments.kernel.as_deref();
     let (kernel, renewal) = kernel_dialer(&arguments.data_dir, given, &authorities)?;
@@ -269,21 +269,34 @@ async fn serve(running: &RunningBinary, arguments: Run) -> Result<Option<Replace
     };
     config.on_rejection = on_signal;
     let cue = UpgradeTrigger::Agent(config.upgrade_requested.subscribe());
-    let mut next = None;
+    let departure = config.departure.clone();
+    let drain_timeout = settings.drain_timeout().filter(|_| !arguments.keep_tasks);
+    let (mut next, mut is_departing) = (None, false);
     let shutdown = async {
         // First polled once the agent has started, so a refused start changes nothing.
         if let Err(error) = saved_flags::save(&arguments.data_dir, &settings) {
             tracing::warn!(%error, "cannot save the settings; pass all flags at the next start");
         }
-        tokio::select! {
-            reason = signals.next() => match reason {
-                ShutdownReason::Signal => on_signal,
-                ShutdownReason::Orphaned => ShutdownMode::LeaveTasks,
-            },
+        let reason = tokio::select! {
+            reason = signals.next() => reason,
             order = Upgrader::run(replacing, cue) => {
                 next = Some(order);
-                ShutdownMode::LeaveTasks
+                return ShutdownMode::LeaveTasks;
             }
+        };
+        match (reason, drain_timeout) {
+            (ShutdownReason::Signal, Some(timeout)) => {
+                is_departing = true;
+                tokio::select! {
+                    // The first poll announces the departure.
+                    biased;
+                    () = departure.drain(timeout) => {}
+                    _ = signals.next() => {}
+                }
+                ShutdownMode::StopTasks
+            }
+            (ShutdownReason::Signal | ShutdownReason::Restart, _) => on_signal,
+            (ShutdownReason::Orphaned, _) => ShutdownMode::LeaveTasks,
         }
     };
     let renewing = renewal.map(|renewal| tokio::spawn(renewal.run()));
@@ -293,7 +306,7 @@ async fn serve(running: &RunningBinary, arguments: Run) -> Result<Option<Replace
     }
     if let Err(reason @ AgentError::NewEpoch(_)) = &ended {
         tracing::info!("{reason}");
-        return if signals.is_pending() {
+        return if is_departing || signals.is_pending() {
             Ok(None)
         } else {
             Err(running.restart())

@@ -6,8 +6,8 @@ use std::path::{Path, PathBuf};
 use anyhow::Result;
 use clap::Args;
 use kelson_agent::AgentConfig;
-use kelson_model::agent::{PortRange, check_devices};
-use kelson_model::quantity::{Bytes, MilliCpus};
+use kelson_model::agent::{EPHEMERAL, PortRange, check_devices};
+use kelson_model::quantity::{Bytes, MilliCpus, Millis};
 use kelson_model::resources::Amount;
 use serde::{Deserialize, Serialize};
 
@@ -18,6 +18,9 @@ use super::registry_flags::RegistryFlags;
 use super::resource_flags::{parse_devices, parse_resource};
 use super::saved_flags::{self, list_or, parse_absolute};
 use crate::exit::Failure;
+
+/// Leaves time to stop the remaining tasks within the 90 s that several clouds allow a shutdown.
+const DEFAULT_DRAIN_TIMEOUT: Millis = Millis(60_000);
 
 /// Only explicit values are stored, so detected capacity follows the hardware. Unknown fields are
 /// ignored, so a rolled-back agent still starts.
@@ -53,6 +56,14 @@ pub(super) struct Settings {
     /// Placement attribute, such as rack=r7; repeatable
     #[arg(long = "attribute", value_parser = parse_attribute, value_name = "NAME=VALUE")]
     attributes: Vec<(String, String)>,
+    /// Drain and leave the cluster at shutdown, and be removed if the node vanishes
+    #[arg(long)]
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub(super) ephemeral: bool,
+    /// How long an ephemeral agent lets its tasks move before it stops them [default: 1m]
+    #[arg(long, value_name = "DURATION")]
+    #[serde(skip_serializing_if = "Option::is_none")]
+    drain_timeout: Option<Millis>,
     /// Number of successful or stopped tasks per slot whose logs are retained; 0 retains no logs
     /// [default: 3, or 64 for a Job or CronJob]
     #[arg(long, value_name = "TASKS")]
@@ -115,6 +126,8 @@ impl Settings {
             devices: list_or(self.devices, saved.devices),
             port_range: self.port_range.or(saved.port_range),
             attributes: list_or(self.attributes, saved.attributes),
+            ephemeral: self.ephemeral || saved.ephemeral,
+            drain_timeout: self.drain_timeout.or(saved.drain_timeout),
             kept_outputs: self.kept_outputs.or(saved.kept_outputs),
             kept_output_bytes: self.kept_output_bytes.or(saved.kept_output_bytes),
             containers: self.containers.or(saved.containers),
@@ -125,6 +138,13 @@ impl Settings {
             image_cache_size: self.image_cache_size.or(saved.image_cache_size),
             dependency_cache: self.dependency_cache.or(saved.dependency_cache),
         })
+    }
+
+    /// How long the agent drains at shutdown, if it is ephemeral.
+    pub(super) fn drain_timeout(&self) -> Option<Millis> {
+        let is_set = |it: &(String, String)| it.0 == EPHEMERAL && it.1 == "true";
+        (self.ephemeral || self.attributes.iter().any(is_set))
+            .then(|| self.drain_timeout.unwrap_or(DEFAULT_DRAIN_TIMEOUT))
     }
 
     /// The addresses at which the network proxy listens.
@@ -151,6 +171,11 @@ impl Settings {
             .map_or_else(|| parse_range(DEFAULT_PORT_RANGE), Ok)
             .map_err(Failure::usage)?;
         config.attributes = self.attributes.into_iter().collect();
+        if self.ephemeral {
+            config
+                .attributes
+                .insert(EPHEMERAL.to_owned(), "true".to_owned());
+        }
         config.images.registries = self.registries.client()?;
         config.images.cache_size = self.image_cache_size.map(|it| it.0);
         config.minimum_free.disk = self.min_free_disk;
@@ -189,7 +214,8 @@ mod tests {
         let directory = tempfile::tempdir().unwrap();
         let rest = "--name a --address 127.0.0.2 --memory 1Gi --disk 2Gi --resource tapes=2 \
             --container-runtime crun --container-subnet 10.9.0.0/24 \
-            --device gpus=0,1 --port-range 100-200 --kept-outputs 1 --kept-output-bytes 1Mi";
+            --device gpus=0,1 --port-range 100-200 --kept-outputs 1 --kept-output-bytes 1Mi \
+            --ephemeral --drain-timeout 2m";
         let first = parse(&format!(
             "{rest} --cpus 1.5 --attribute a=1 --attribute b=2"
         ));

@@ -11,6 +11,8 @@ use tokio::sync::oneshot;
 pub(crate) enum ShutdownReason {
     /// SIGINT or SIGTERM.
     Signal,
+    /// SIGUSR1, for a process that watches it: another will start in its place.
+    Restart,
     /// The supervisor has died or closed the pipe.
     Orphaned,
 }
@@ -19,6 +21,7 @@ pub(crate) enum ShutdownReason {
 pub(crate) struct ShutdownSignals {
     interrupt: Signal,
     terminate: Signal,
+    restart: Option<Signal>,
     orphaned: Option<oneshot::Receiver<()>>,
 }
 
@@ -50,8 +53,19 @@ impl ShutdownSignals {
         Ok(Self {
             interrupt: install(SignalKind::interrupt())?,
             terminate: install(SignalKind::terminate())?,
+            restart: None,
             orphaned,
         })
+    }
+
+    /// Also watches the signal with which the agent's unit restarts it.
+    ///
+    /// # Errors
+    /// The handler cannot be installed.
+    pub(crate) fn with_restart(mut self) -> Result<Self> {
+        let restart = signal(SignalKind::user_defined1());
+        self.restart = Some(restart.context("cannot install signal handlers")?);
+        Ok(self)
     }
 
     /// Consumes a pending request, if any. It would be lost by an exec of another binary.
@@ -67,7 +81,16 @@ impl ShutdownSignals {
                 None => std::future::pending().await,
             }
         };
+        let restart = async {
+            match &mut self.restart {
+                Some(signal) => signal.recv().await,
+                None => std::future::pending().await,
+            }
+        };
         tokio::select! {
+            // `kelson setup` sends SIGUSR1 just before it stops the unit.
+            biased;
+            _ = restart => ShutdownReason::Restart,
             _ = self.interrupt.recv() => ShutdownReason::Signal,
             _ = self.terminate.recv() => ShutdownReason::Signal,
             () = orphaned => {

@@ -83,6 +83,10 @@ impl Machines {
     }
 
     fn start(&mut self, agent: &'static str) {
+        self.start_with(agent, &[]);
+    }
+
+    fn start_with(&mut self, agent: &'static str, flags: &[&str]) {
         // All are on one host, and must not take each other's ports.
         let ports = self.ports.entry(agent);
         let ports = ports
@@ -95,7 +99,9 @@ impl Machines {
         let words = ["agent", "--name", agent, "--kernel", &address];
         let more = ["--port-range", &ports, "--cpus", "1", "--memory", "1Gi"];
         let data = ["--data-dir", data.to_str().unwrap()];
-        let mut command = self.cli.command(&[&words[..], &more, &data].concat());
+        let mut command = self
+            .cli
+            .command(&[&words[..], &more, &data, flags].concat());
         command.env("PATH", programs::path().unwrap());
         let process = quiet(&mut command).stdout(Stdio::null()).spawn().unwrap();
         self.agents.insert(agent, process);
@@ -113,6 +119,18 @@ impl Machines {
         let items = list["items"].as_array().unwrap();
         let found = items.iter().find(|item| text(item, "/name") == agent);
         text(found.unwrap(), "/id").to_owned()
+    }
+
+    fn wait_for_agent(&self, agent: &str, what: &str, is_so: impl Fn(&Value) -> bool) {
+        wait_for(what, LONG, || {
+            let list = self.cli.json(&["agents"])?;
+            let mut items = list["items"].as_array().unwrap().iter();
+            Ok(match items.any(|it| it["name"] == agent && is_so(it)) {
+                true => Look::Found(()),
+                false => Look::NotYet(list.to_string()),
+            })
+        })
+        .unwrap();
     }
 
     /// Of two agents the one that does not run this task, and the one that does.
@@ -176,6 +194,52 @@ fn a_node_is_drained_without_a_failed_request_and_takes_tasks_again() {
     let visits = visitor.finish().unwrap();
     assert_eq!(visits.failures, Vec::<String>::new());
     assert!(visits.answered() > 0);
+}
+
+#[test]
+fn an_ephemeral_agent_keeps_its_tasks_through_a_restart_and_leaves_at_shutdown() {
+    let mut machines = Machines::with(&["one"], &service("web").instances(2));
+    let before = pids(&machines.cli.running("Service/web").unwrap());
+    machines.end("one", Signal::TERM);
+    machines.start_with("one", &["--ephemeral"]);
+    machines.wait_for_agent("one", "it is ephemeral", |it| {
+        it["attributes"]["kelson.ephemeral"] == "true"
+    });
+    machines.end("one", Signal::USR1);
+    machines.start("one");
+    let process = machines.agents["one"].id();
+    machines.wait_for_agent("one", "it is back", |it| it["pid"] == process);
+    assert_eq!(pids(&machines.cli.running("Service/web").unwrap()), before);
+
+    machines.start("two");
+    machines.wait_for_agent("two", "it is ready", |it| it["state"] == "ready");
+    let (visitor, two) = (machines.visitor(), machines.id("two"));
+    machines.end("one", Signal::TERM);
+    let tasks = machines.cli.running("Service/web").unwrap();
+    assert!(are_on(&tasks, &two, 2), "{tasks:?}");
+    assert_eq!(visitor.finish().unwrap().failures, Vec::<String>::new());
+    machines.wait_for_agent("one", "it has left", |it| it["state"] == "gone");
+    let events = machines.cli.ok(&["events", "-A"]).unwrap();
+    assert!(events.contains("left the cluster; 0 tasks"), "{events}");
+
+    // After a reboot it takes tasks again.
+    machines.start("one");
+    machines.wait_for_agent("one", "it is ready", |it| it["state"] == "ready");
+    let drain = ["agents", "drain", "two", "--wait"];
+    machines.cli.ok(&drain).unwrap();
+}
+
+#[test]
+fn the_last_ephemeral_agent_stops_its_tasks_at_the_timeout() {
+    let mut machines = Machines::with(&["one"], &service("web").instances(1));
+    let task = pid(&machines.cli.running("Service/web").unwrap()[0]);
+    machines.end("one", Signal::TERM);
+    machines.start_with("one", &["--ephemeral", "--drain-timeout", "1s"]);
+    let process = machines.agents["one"].id();
+    machines.wait_for_agent("one", "it is back", |it| it["pid"] == process);
+    machines.end("one", Signal::TERM);
+    assert!(!is_alive(task));
+    machines.wait_for_agent("one", "it has left", |it| it["state"] == "gone");
 }
 
 #[test]

@@ -186,6 +186,13 @@ fn five_commands_build_a_cluster_and_can_be_interrupted_and_repeated() {
     assert_eq!(pid(), before);
     assert_eq!(others[3].ok("setup -- --attribute rack=r7"), results[3]);
     assert_eq!(first.column("agents", "/attributes/rack"), ["", "r7"]);
+
+    // A change of flags restarts an ephemeral agent, and only a stop makes it leave.
+    others[3].ok("setup --ephemeral");
+    others[3].ok("setup -- --attribute rack=r8");
+    assert!(!first.ok("events -A").contains("shutting down"));
+    others[3].stop("agent");
+    assert_eq!(first.column("agents", "/state"), ["gone", "ready"]);
 }
 
 #[test]

@@ -28,6 +28,7 @@ use super::orders::OrderReader;
 use super::requests::Requests;
 use crate::clock;
 use crate::config::AgentError;
+use crate::departure::Departure;
 use crate::identity::{Identity, enter_epoch};
 use crate::layout::Layout;
 use crate::lease::{Heartbeats, LeaseWriter};
@@ -74,6 +75,7 @@ pub(crate) struct SessionContext {
     pub(crate) upgrade_requested: watch::Sender<bool>,
     /// The current session, for the relay to the proxy.
     pub(crate) link: watch::Sender<Option<Link>>,
+    pub(crate) departure: Departure,
 }
 
 /// How far this process has received its assignments, from any member.
@@ -104,6 +106,8 @@ struct EstablishedSession {
     out: mpsc::Sender<AgentMessage>,
     output: mpsc::Sender<AgentMessage>,
     requests: Requests,
+    /// Whether the Attach announced the agent's shutdown.
+    is_departing: bool,
 }
 
 /// Why a session ended.
@@ -119,6 +123,8 @@ enum SessionError {
     AttachTimeout(Duration),
     #[error("the kernel stopped renewing the lease")]
     LeaseNotRenewed,
+    #[error("attaching again to announce the shutdown")]
+    Departing,
     #[error("moving to {}, which has fewer agents", .0.address)]
     Moving(SessionMove, Channel),
     #[error(
@@ -185,8 +191,12 @@ pub(crate) async fn run_connection(mut context: SessionContext) -> AgentError {
         let error = context.session(&mut backoff, transport, &mut moving).await;
         context.link.send_replace(None);
         let _ = context.supervisor.send(SupervisorEvent::SessionDown).await;
+        if context.departure.is_final() {
+            return std::future::pending().await;
+        }
         match error {
             SessionError::Fatal(error) => return error,
+            SessionError::Departing => {}
             SessionError::Goodbye {
                 end: Some(end),
                 message,
@@ -257,6 +267,7 @@ impl SessionContext {
         let frames = frames.map(agent_message::Message::Stream).map(message);
         let bulk = ReceiverStream::new(outgoing_output).merge(frames);
         let outgoing = ReceiverStream::new(outgoing).merge(bulk);
+        let is_departing = self.departure.announce_in(&mut self.description);
         let attach = v1::Attach {
             reads_kin: true,
             serves_streams: true,
@@ -298,6 +309,7 @@ impl SessionContext {
             out,
             output,
             requests,
+            is_departing,
         })
     }
 
@@ -314,6 +326,7 @@ impl SessionContext {
             out,
             output,
             mut requests,
+            is_departing,
         } = begun;
         self.check_epoch().await?;
         self.save_id(attached.agent, &attached.cluster)?;
@@ -330,6 +343,10 @@ impl SessionContext {
             channel,
             out: out.clone(),
         }));
+        let departure = self.departure.clone();
+        if is_departing {
+            departure.mark_announced();
+        }
 
         let lease = Millis(attached.lease_ms.max(MIN_LEASE_MS));
         let begun = clock::now();
@@ -345,6 +362,7 @@ impl SessionContext {
             let failover = Duration::from_millis(beats.until_failover(clock::now()).0);
             tokio::select! {
                 () = tokio::time::sleep(failover) => return Err(SessionError::LeaseNotRenewed),
+                () = departure.requested(), if !is_departing => return Err(SessionError::Departing),
                 () = tokio::time::sleep_until(until), if moving.is_some() => {
                     return Err(SessionError::LeaseNotRenewed);
                 }

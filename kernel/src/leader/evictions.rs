@@ -173,6 +173,10 @@ impl DeadlineCache {
         let mut before = std::mem::take(&mut self.agents);
         let mut due = Vec::new();
         for agent in state.agents_with_deadlines() {
+            if state.is_removal_due(agent, now) {
+                due.push(agent.id);
+                continue;
+            }
             let is_unreachable = agent.state == AgentState::Unreachable;
             if is_unreachable && are_held {
                 continue;

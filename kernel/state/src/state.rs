@@ -24,6 +24,7 @@ mod clock;
 mod config;
 mod default_readiness;
 mod drift_size_limits;
+mod ephemeral_agents;
 mod features;
 mod isolation;
 mod journal;

@@ -42,6 +42,7 @@ pub(super) fn given_settings(arguments: &Setup) -> Result<Settings> {
     let mut given = Settings::from_arg_matches(&command.get_matches_from(&arguments.agent_flags))?;
     given.name = given.name.or(arguments.name.clone());
     given.address = given.address.or(arguments.address.map(|it| it.to_string()));
+    given.ephemeral |= arguments.ephemeral;
     let unused = Dialer::plain(kelson_api_client::DEFAULT_ADDRESS.parse()?);
     given
         .clone()
@@ -87,7 +88,10 @@ pub(super) fn set_up(
         .clone()
         .unwrap_or_else(|| "127.0.0.1".to_owned());
     if join.is_some() || settings != saved {
-        // Its tasks keep running.
+        // Its tasks keep running. An ephemeral agent would drain unless it is told of the restart.
+        if saved.drain_timeout().is_some() && UNIT.is_active()? {
+            UNIT.systemctl(&["kill", "--kill-who=main", "--signal=SIGUSR1"])?;
+        }
         UNIT.systemctl(&["stop"])?;
     }
     if let Some(join) = join {

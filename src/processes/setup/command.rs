@@ -54,6 +54,9 @@ pub(crate) struct Setup {
     /// `net.ipv4.ip_unprivileged_port_start`
     #[arg(long)]
     pub(super) rootless: bool,
+    /// Have the agent drain and leave the cluster at shutdown, and be removed if the node vanishes
+    #[arg(long)]
+    pub(super) ephemeral: bool,
     /// Public key from `kelson cluster key` that must sign the new cluster's upgrade binaries
     #[arg(long, conflicts_with = "members")]
     pub(super) signer: Option<PinnedSigner>,
@@ -107,11 +110,11 @@ impl Setup {
                 .with_hint("pass that cluster's address and --token, or empty the data directory in /var/lib/kelson")),
             None => (has_member || !has_agent, has_agent || self.agent),
         };
-        if !is_agent && (self.rootless || !self.agent_flags.is_empty()) {
-            return Err(
-                Failure::usage("--rootless and the flags after -- apply only to an agent")
-                    .with_hint("add --agent, or set a member's flags in /etc/kelson/kelson.env"),
-            );
+        if !is_agent && (self.rootless || self.ephemeral || !self.agent_flags.is_empty()) {
+            return Err(Failure::usage(
+                "--rootless, --ephemeral and the flags after -- apply only to an agent",
+            )
+            .with_hint("add --agent, or set a member's flags in /etc/kelson/kelson.env"));
         }
         Ok((is_member, is_agent))
     }

@@ -54,6 +54,11 @@ impl Unit {
         run("systemctl", &[arguments, &[self.name()]].concat())
     }
 
+    pub(super) fn is_active(self) -> Result<bool> {
+        let shown = self.systemctl(&["show", "--property=ActiveState"])?;
+        Ok(shown.lines().any(|it| it == "ActiveState=active"))
+    }
+
     /// Keeps a repeated command from creating a second cluster or node beneath an unmounted disk.
     pub(super) fn ensure_data_is_present(self) -> Result<(), Failure> {
         let marker = drop_in(self.name(), MARKER);

@@ -28,6 +28,13 @@ pub const SIMULATED: &str = "kelson.simulated";
 /// Its value if they were asked to take tasks even beside real agents.
 pub const TAKES_TASKS: &str = "take-tasks";
 
+/// The attribute of agents that leave the cluster when their node shuts down or vanishes. Its value
+/// is `true`.
+pub const EPHEMERAL: &str = "kelson.ephemeral";
+/// The attribute with which an ephemeral agent announces its shutdown. Its value is the duration
+/// after which it stops its remaining tasks.
+pub const DEPARTING: &str = "kelson.departing";
+
 /// The inclusive range of ports that an agent allocates to tasks.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]

@@ -199,6 +199,16 @@ pub(super) fn explain_with(
                 );
                 return line("AgentUnsupported", format!("{tasks} {wait}: {why}"));
             }
+            if constraint.attribute == kelson_model::agent::EPHEMERAL
+                && constraint.unlike.is_some()
+                && !template.volumes.is_empty()
+            {
+                let why = format!(
+                    "every eligible agent is ephemeral, and would take its volumes along{others}; add a permanent node, or the constraint `{{attribute: {}, is: \"true\"}}`",
+                    constraint.attribute
+                );
+                return line("Constraints", format!("{tasks} {wait}: {why}"));
+            }
             let which = if others.is_empty() {
                 ""
             } else {

@@ -167,8 +167,11 @@ impl<'a> SharedVolumes<'a> {
         match agent {
             Some(agent) if can_store(agent, self.namespace, &needed) => Ok((agent.id, disk)),
             _ => {
-                let which =
-                    chosen.map_or_else(|| "any eligible agent".to_owned(), |it| it.to_string());
+                let any = match state.avoids_ephemeral_agents(template) {
+                    true => "any eligible agent that is not ephemeral",
+                    false => "any eligible agent",
+                };
+                let which = chosen.map_or_else(|| any.to_owned(), |it| it.to_string());
                 let message = format!(
                     "its new Volumes need {} of disk, which is not free on {which}; lower their `size`",
                     disk.disk.humanize()

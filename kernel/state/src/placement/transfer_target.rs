@@ -263,11 +263,14 @@ impl<'a> Relocation<'a> {
         excluded: Option<AgentId>,
     ) -> Result<AgentId, String> {
         let state = self.state;
+        let mut users = self.users.iter();
+        let accepts_ephemeral = users.any(|it| !state.avoids_ephemeral_agents(&it.template));
         let agents = || {
             state
                 .agents
                 .values()
                 .filter(|it| it.is_schedulable() && Some(it.id) != excluded)
+                .filter(|it| accepts_ephemeral || !state.is_ephemeral(it))
         };
         let rules = Vec::from_iter(
             self.users

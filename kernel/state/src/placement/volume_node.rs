@@ -65,9 +65,11 @@ pub(super) fn choose_node(
         names: names.clone(),
     }
     .needs_enforcement(state);
+    let needs_permanence = state.avoids_ephemeral_agents(template);
     let agents = state
         .agents
         .values()
+        .filter(|it| !needs_permanence || !it.is_ephemeral())
         .filter(|it| !needs_enforcement || can_enforce(it));
     let eligible = agents
         .filter(|it| it.is_schedulable() && own.matches(it) && can_store(it, namespace, disk));

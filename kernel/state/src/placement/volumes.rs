@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use kelson_model::agent::EPHEMERAL;
 use kelson_model::capability::Capability;
 use kelson_model::id::{AgentId, WorkloadId};
 use kelson_model::object::ObjectKey;
@@ -168,7 +169,7 @@ pub fn awaited_agent(state: &State, demand: &Demand, template: &TaskTemplate) ->
 }
 
 /// A demand's template, extended by the disk of its new volumes and a constraint to agents that
-/// support volumes.
+/// support volumes. Unless the demand names its agent, ephemeral ones are excluded.
 pub(crate) fn with_volumes(
     state: &State,
     object: &Object,
@@ -190,6 +191,7 @@ pub(crate) fn with_volumes(
     let new = requests.filter(|request| !known.contains(&request.name.as_str()));
     let needs_enforcement = new.clone().any(|it| it.enforce_size);
     let size = new.fold(0_u64, |sum, request| sum.saturating_add(request.size.0));
+    let needs_permanence = demand.agent.is_none() && state.avoids_ephemeral_agents(template);
     let mut template = TaskTemplate::clone(template);
     template.resources = template.resources.plus(&Volume::disk(Bytes(size)));
     template.placement.constraints.push(Constraint {
@@ -201,5 +203,13 @@ pub(crate) fn with_volumes(
         .placement
         .constraints
         .extend(needs_enforcement.then(|| Capability::ENFORCED_SIZES.constraint()));
+    template
+        .placement
+        .constraints
+        .extend(needs_permanence.then(|| Constraint {
+            attribute: EPHEMERAL.to_owned(),
+            unlike: Some("true".to_owned()),
+            ..Constraint::default()
+        }));
     Arc::new(template)
 }

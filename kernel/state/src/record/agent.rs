@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use imbl::OrdMap;
-use kelson_model::agent::{AgentDescription, AgentState, SIMULATED};
+use kelson_model::agent::{AgentDescription, AgentState, DEPARTING, EPHEMERAL, SIMULATED};
 use kelson_model::id::{AgentId, Index, TaskId, WorkloadId};
 use kelson_model::namespace::Reservation;
 use kelson_model::principal::Principal;
@@ -110,6 +110,18 @@ impl Agent {
         cordon.is_some_and(|it| it.reason == Cordon::SIMULATION) && self.is_simulated()
     }
 
+    /// Whether it was started with `--ephemeral`.
+    pub fn is_ephemeral(&self) -> bool {
+        let value = self.description.attributes.get(EPHEMERAL);
+        value.is_some_and(|it| it == "true")
+    }
+
+    /// How long its tasks have to move, if it is ephemeral and has announced its shutdown.
+    pub fn departure(&self) -> Option<Millis> {
+        let value = self.description.attributes.get(DEPARTING)?;
+        value.parse().ok().filter(|_| self.is_ephemeral())
+    }
+
     /// Whether its running tasks can stay.
     pub fn can_keep_tasks(&self) -> bool {
         self.state == AgentState::Ready && self.drain.is_none()
@@ -182,6 +194,14 @@ pub struct Drain {
 }
 
 impl Drain {
+    /// The reason for draining an ephemeral agent.
+    pub(crate) const SHUTDOWN: &str = "the node is shutting down";
+
+    /// Whether an ephemeral agent has started it.
+    pub(crate) fn is_for_shutdown(&self) -> bool {
+        self.reason == Self::SHUTDOWN && self.by == Principal::kernel()
+    }
+
     /// When the kernel stops the remaining tasks.
     pub fn expires_at(&self) -> Option<ClusterTime> {
         self.deadline.map(|span| self.since.after(span))

@@ -26,7 +26,7 @@ const DEFAULT_LOSS_LIMIT: u32 = 25;
 /// One agent may always be lost, however few there are.
 const MIN_LOSS_LIMIT: u64 = 1;
 /// Agents that fail together are all detected within this time, so no task is lost earlier.
-const CORRELATION_WINDOW: Millis = Millis(10_000);
+pub(super) const CORRELATION_WINDOW: Millis = Millis(10_000);
 
 /// How long an agent's lease lasts after a heartbeat that a majority knows of.
 pub const LEASE: Millis = Millis(10_000);
@@ -39,6 +39,8 @@ pub(super) struct AgentCounts {
     all: Reachability,
     /// Without simulated agents.
     real: Reachability,
+    /// The ephemeral agents, including those that are gone.
+    pub(super) ephemeral: u64,
 }
 
 impl AgentCounts {
@@ -47,6 +49,9 @@ impl AgentCounts {
         self.all.change(agent, &change);
         if !agent.is_simulated() {
             self.real.change(agent, &change);
+        }
+        if agent.is_ephemeral() {
+            self.ephemeral = change(self.ephemeral, 1);
         }
     }
 }
@@ -123,7 +128,7 @@ impl Losses {
 impl State {
     /// The number of unreachable agents, and its limit.
     pub fn losses(&self) -> Losses {
-        let AgentCounts { all, real } = self.directory.fleet();
+        let AgentCounts { all, real, .. } = self.directory.fleet();
         let is_real = self.has(Feature::SimulatedAgents) && self.has_real_agents();
         let Reachability { ready, away, .. } = if is_real { real } else { all };
         let percent = self.loss_limit.unwrap_or(DEFAULT_LOSS_LIMIT);
@@ -240,7 +245,7 @@ fn lost_after(template: &TaskTemplate) -> Option<Millis> {
 ///
 /// The lease has already expired at that point, unless the agent announced its own shutdown. Node
 /// clocks are assumed to run at the same rate within 10%.
-fn fenced_after(grace: Millis) -> Millis {
+pub(super) fn fenced_after(grace: Millis) -> Millis {
     let on_node = LEASE.0.saturating_add(grace.0);
     Millis(
         on_node

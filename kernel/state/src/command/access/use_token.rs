@@ -138,8 +138,12 @@ fn admit_agent(
         });
         return Ok(id);
     }
-    let is_namesake =
-        |it: &&Arc<Agent>| it.state != AgentState::Gone && it.description.name == name;
+    // A cloud may give the name of a vanished node to its replacement.
+    let is_namesake = |it: &&Arc<Agent>| match it.state {
+        AgentState::Gone => false,
+        AgentState::Unreachable if state.is_ephemeral(it) => false,
+        AgentState::Ready | AgentState::Unreachable => it.description.name == name,
+    };
     if state.has(Feature::UniqueAgentNames)
         && let Some(other) = state.agents.values().find(is_namesake)
     {

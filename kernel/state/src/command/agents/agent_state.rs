@@ -63,7 +63,11 @@ pub(crate) fn apply(state: &mut State, context: &Context, command: &SetAgentStat
         agent.session = context.index;
     }
     agent.state_at = context.wall;
-    agent.is_written_off = false;
+    if super::ephemeral::remove_if_due(state, context, &agent) {
+        return context.done(None);
+    }
+    // An announced shutdown is no sign of a network failure.
+    agent.is_written_off = command.state == AgentState::Unreachable && state.is_departing(&agent);
     agent.capacity_version = state.next_capacity_version();
     let id = agent.id;
     let (reason, message) = if command.state == AgentState::Ready {

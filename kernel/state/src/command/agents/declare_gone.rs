@@ -99,6 +99,11 @@ pub(crate) fn require_agent(state: &State, id: AgentId) -> Result<Arc<Agent>, Re
 
 /// Marks an agent gone and its tasks lost.
 pub(crate) fn mark_gone(state: &mut State, context: &Context, id: AgentId) {
+    mark_gone_as(state, context, id, "was declared gone");
+}
+
+/// Like [`mark_gone`], with the words that follow the agent's ID in the event.
+pub(super) fn mark_gone_as(state: &mut State, context: &Context, id: AgentId, how: &str) {
     let Some(agent) = state.agents.get(&id).cloned() else {
         return;
     };
@@ -116,10 +121,7 @@ pub(crate) fn mark_gone(state: &mut State, context: &Context, id: AgentId) {
     state.put_unknown_tasks(id, OrdMap::new());
     let tasks = live_on(state, id);
     let count = u64::try_from(tasks.len()).unwrap_or(u64::MAX);
-    let message = format!(
-        "{id} was declared gone; {} there lost",
-        pluralize(count, "task")
-    );
+    let message = format!("{id} {how}; {} there lost", pluralize(count, "task"));
     state.push_event(context.event("AgentGone", None, message));
     for task in tasks {
         mark_lost(state, context, task, "its agent is gone");

@@ -5,6 +5,7 @@ pub(super) mod batch;
 pub(super) mod cordon_agent;
 pub(super) mod declare_gone;
 pub(super) mod drain_agent;
+mod ephemeral;
 pub(super) mod node_health;
 pub(super) mod process_deadlines;
 pub(super) mod record_agent_drift;

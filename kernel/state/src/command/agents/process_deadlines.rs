@@ -45,6 +45,9 @@ pub(crate) fn apply(
         let Some(agent) = state.agents.get(id).cloned() else {
             continue;
         };
+        if super::ephemeral::remove_if_due(state, context, &agent) {
+            continue;
+        }
         match agent.state {
             AgentState::Ready => enforce_drain_deadline(state, context, &agent),
             AgentState::Unreachable if !state.losses().exceed_limit() => {

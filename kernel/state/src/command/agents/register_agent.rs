@@ -150,6 +150,7 @@ pub(crate) fn apply(state: &mut State, context: &Context, command: &RegisterAgen
         },
     };
     super::simulated::on_register(state, context, &mut agent);
+    super::ephemeral::on_register(state, context, &mut agent);
     let (id, name) = (agent.id, agent.description.name.clone());
     let mut resources = agent.description.resources.to_string();
     if agent.is_overcommitted() {

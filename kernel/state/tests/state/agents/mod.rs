@@ -4,6 +4,7 @@ mod agent_state;
 mod assignments;
 mod batch;
 mod drain_agent;
+mod ephemeral;
 pub(crate) mod node_health;
 mod pools;
 pub(crate) mod proxy_reports;
