@@ -6,6 +6,7 @@
 mod autoscaler;
 mod backups;
 mod log_sinks;
+mod pools;
 mod sources;
 mod tasks;
 mod workloads;
@@ -16,6 +17,7 @@ use std::time::Instant;
 
 use kelson_kernel_runtime::watchdog::Watchdog;
 use kelson_model::agent::AgentState;
+use kelson_model::pool::PoolSize;
 use kelson_model::report::LoopState;
 use kelson_model::time::WallTime;
 use kelson_model::usage::UsageRow;
@@ -29,6 +31,7 @@ use prometheus_client::registry::{Metric, Registry};
 
 use self::autoscaler::AutoscalerMetrics;
 use self::log_sinks::LogSinks;
+use self::pools::PoolCache;
 use self::sources::Fetches;
 use kelson_kernel_raft::{Member, WriteObserver};
 
@@ -66,6 +69,7 @@ impl Default for Metrics {
                 autoscaler: AutoscalerMetrics::default(),
                 log_sinks: LogSinks::default(),
                 fetches: Fetches::default(),
+                pools: PoolCache::default(),
             }),
         }
     }
@@ -81,6 +85,8 @@ pub(crate) struct Scrape<'a> {
     pub(crate) sessions: usize,
     /// Whether a quorum has just confirmed a read of this member.
     pub(crate) has_quorum: bool,
+    /// Empty except on the leader.
+    pub(crate) pools: Vec<PoolSize>,
 }
 
 struct Inner {
@@ -90,6 +96,7 @@ struct Inner {
     fetches: Fetches,
     log_sinks: LogSinks,
     autoscaler: AutoscalerMetrics,
+    pools: PoolCache,
 }
 
 /// Counters and histograms, updated as events occur.
@@ -344,6 +351,10 @@ impl Metrics {
         &self.inner.autoscaler
     }
 
+    pub(crate) fn pools(&self) -> &PoolCache {
+        &self.inner.pools
+    }
+
     pub(crate) fn log_sinks(&self) -> &LogSinks {
         &self.inner.log_sinks
     }
@@ -359,6 +370,7 @@ impl Metrics {
             .and_then(|()| text::encode_registry(&mut page, &self.log_sinks().read()))
             .and_then(|()| text::encode_registry(&mut page, &workloads::read(&scrape.state)))
             .and_then(|()| text::encode_registry(&mut page, &self.autoscaler().read(&scrape.state)))
+            .and_then(|()| text::encode_registry(&mut page, &pools::read(&scrape.pools)))
             .and_then(|()| text::encode(&mut page, &sources::read(scrape, self.fetches())));
         if let Err(error) = written {
             tracing::error!(%error, "cannot encode the metrics");

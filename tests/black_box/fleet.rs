@@ -12,6 +12,7 @@ use kelson_testkit::{Cli, Look, PortRange, TestRepo, Visitor, programs, wait_for
 use serde_json::Value;
 
 use crate::cluster::{DEADLINE, file, pid, text};
+use crate::images::manifest;
 
 const PROGRAM: &str = env!("CARGO_BIN_EXE_kelson");
 /// Longer than a lease, what all wait before a task is lost, and what follows.
@@ -82,6 +83,12 @@ impl Machines {
         self.folder.path().join(agent)
     }
 
+    fn address(&self) -> String {
+        let command = self.cli.command(&[]);
+        let address = command.get_envs().find(|(name, _)| *name == "KELSON_ADDR");
+        address.unwrap().1.unwrap().to_str().unwrap().to_owned()
+    }
+
     fn start(&mut self, agent: &'static str) {
         self.start_with(agent, &[]);
     }
@@ -93,9 +100,7 @@ impl Machines {
             .or_insert_with(|| PortRange::take().unwrap())
             .argument();
         let data = self.data(agent);
-        let address = self.cli.command(&[]);
-        let address = address.get_envs().find(|(name, _)| *name == "KELSON_ADDR");
-        let address = address.unwrap().1.unwrap().to_str().unwrap().to_owned();
+        let address = self.address();
         let words = ["agent", "--name", agent, "--kernel", &address];
         let more = ["--port-range", &ports, "--cpus", "1", "--memory", "1Gi"];
         let data = ["--data-dir", data.to_str().unwrap()];
@@ -240,6 +245,30 @@ fn the_last_ephemeral_agent_stops_its_tasks_at_the_timeout() {
     machines.end("one", Signal::TERM);
     assert!(!is_alive(task));
     machines.wait_for_agent("one", "it has left", |it| it["state"] == "gone");
+}
+
+#[test]
+fn the_metrics_and_the_cli_report_the_nodes_that_a_pool_needs() {
+    let machines = Machines::with(&["one"], &service("web").instances(1));
+    let large = "instances: 3, run: {command: sleep, args: ['3600']}, resources: {cpus: 0.6}";
+    let objects = manifest("AgentPool", "all", "") + &manifest("Service", "large", large);
+    let repo = &machines.repo;
+    repo.commit_file(&file("pool"), objects, "a pool").unwrap();
+    wait_for("the pool needs three nodes", DEADLINE, || {
+        let list = machines.cli.json(&["agents", "pools"])?;
+        Ok(match list.pointer("/items/0/needed") == Some(&3.into()) {
+            true => Look::Found(()),
+            false => Look::NotYet(list.to_string()),
+        })
+    })
+    .unwrap();
+    let described = machines.cli.ok(&["describe", "AgentPool/all"]).unwrap();
+    let line = "needs 3 nodes, and has 1 ready; new nodes would run 2 pending tasks";
+    assert!(described.contains(line), "{described}");
+    let url = format!("http://{}/metrics", machines.address());
+    let page = kelson_testkit::http::get(&url, DEADLINE).unwrap().body;
+    let sample = "kelson_pool_needed_nodes{namespace=\"default\",pool=\"all\"} 3\n";
+    assert!(page.contains(sample), "{page}");
 }
 
 #[test]

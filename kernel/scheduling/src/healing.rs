@@ -6,7 +6,7 @@
 //! *Caveats:* the capacity is not reserved, so a commit in the same moment can take it.
 
 mod batch;
-mod instances;
+pub(crate) mod instances;
 
 use std::cmp::Reverse;
 use std::collections::BTreeSet;

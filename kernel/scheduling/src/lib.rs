@@ -23,7 +23,7 @@
 //! | [`isolation`], [`probation`] | failures on one workload, and of a whole scheduler |
 //! | [`autoscale`] | the counts of autoscaled workloads |
 //! | [`explain`] | the answers of `kelson why` |
-//! | [`preview`] | dry runs of plans, node losses and framework upgrades |
+//! | [`preview`] | dry runs of plans, node losses, pool sizes and framework upgrades |
 //!
 //! Read `round.rs` first, then `allocator.rs`.
 

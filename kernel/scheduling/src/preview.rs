@@ -14,6 +14,7 @@ mod completion;
 pub mod connections;
 pub mod framework_upgrade_check;
 pub mod loss;
+pub mod pool_sizes;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

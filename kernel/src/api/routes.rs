@@ -342,6 +342,9 @@ fn nodes() -> Vec<Route> {
         post::<loss::LossRequest, loss::LossPreview>("/v1/plan/loss", "Preview the loss of nodes")
             .to(handlers::previews::loss)
             .on_leader(),
+        get::<List<kelson_model::pool::PoolSize>>("/v1/pools", "Get the nodes that pools need")
+            .to(handlers::pools::list)
+            .on_leader(),
         get::<List<moves::Move>>("/v1/rebalance", "Propose task moves")
             .read("most:integer empty:boolean")
             .to(handlers::queries::rebalance),

@@ -27,6 +27,7 @@ use kelson_scheduling::healing::Healer;
 use kelson_scheduling::isolation::{Retries, Symptom, diagnose, outdated};
 use kelson_scheduling::preemption::PreemptionPlanner;
 use kelson_scheduling::preview::loss::preview_loss;
+use kelson_scheduling::preview::pool_sizes::pool_sizes;
 use kelson_scheduling::preview::{Candidates, Fork, preview};
 use kelson_scheduling::quota::quotas_to_enforce;
 use kelson_scheduling::round::{
@@ -622,6 +623,12 @@ impl Cluster {
             members,
             Arc::default(),
         )?)
+    }
+
+    /// How many nodes each AgentPool needs.
+    pub fn pool_sizes(&self) -> Vec<kelson_model::pool::PoolSize> {
+        let fork = Fork::new(&self.state, self.now, WallTime(self.now.0));
+        pool_sizes(fork, self.host.as_ref(), Arc::default())
     }
 
     /// The state hash.

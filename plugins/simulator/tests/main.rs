@@ -22,6 +22,7 @@ mod many;
 mod network_policy;
 mod no_outage;
 mod node_pressure;
+mod pool_sizes;
 mod priorities;
 mod restarts;
 mod rollbacks;

@@ -6,6 +6,7 @@ use kelson_api_client::Client;
 use kelson_api_client::object_query;
 use kelson_model::drift::DriftState;
 use kelson_model::object::ObjectKey;
+use kelson_model::pool::PoolSize;
 use kelson_model::report::{DriftReport, DriftRow, ObjectStatus, TaskList};
 use kelson_model::view::{EventView, ObjectView, WhyReport};
 use kelson_model::workload_record::WorkloadRecordView;
@@ -16,6 +17,7 @@ use super::events::EventList;
 use super::status as status_verb;
 use super::tasks as tasks_verb;
 use super::{describe_agent, describe_task, why, workload_record};
+use crate::commands::cluster::agents::pools;
 use crate::commands::gitops::drift;
 use crate::commands::options::agent::find_agent;
 use crate::commands::options::kind::find_kind;
@@ -49,6 +51,9 @@ struct Description {
     events: Vec<EventView>,
     /// Absent if it cannot be read.
     record: Option<WorkloadRecordView>,
+    /// For an AgentPool: the nodes that it needs.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    size: Option<PoolSize>,
 }
 
 /// Maximum number of events shown.
@@ -124,6 +129,7 @@ async fn describe_object(key: ObjectKey, client: Client, context: &Context) -> R
             .get_as("/v1/object/record", &object_query(&key))
             .await
             .ok(),
+        size: pools::size_of(&key, &client).await,
     };
     let palette = context.palette();
     print(context.format(), &description, |is_wide| {
@@ -196,6 +202,9 @@ fn render(
                 origin.line
             ));
         }
+    }
+    if let Some(size) = &description.size {
+        text.push_str(&format!("  {}\n", sanitize(&pools::summary(size))));
     }
     let object = &description.object;
     if !object.changed_by.actor.is_empty() {

@@ -2,7 +2,10 @@
 
 use std::collections::BTreeMap;
 
-use serde::Deserialize;
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use crate::object::ObjectKey;
 
 /// The kind.
 pub const AGENT_POOL: &str = "AgentPool";
@@ -19,6 +22,24 @@ pub struct PoolSpec {
     pub at_least: u64,
     /// Present: the agents may receive the private keys of Routes.
     pub ingress: Option<IngressPool>,
+}
+
+/// How many nodes a pool needs, GET /v1/pools.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct PoolSize {
+    /// The `AgentPool`.
+    pub pool: ObjectKey,
+    /// Its agents that are ready.
+    pub ready: u64,
+    /// The nodes that it should have.
+    pub needed: u64,
+    /// The pending tasks that its new nodes would run.
+    pub pending_tasks: u64,
+    /// The IDs of the agents that it can do without, all at once.
+    pub unneeded: Vec<String>,
+    /// Whether an agent, present or gone, shows what a new node would be like.
+    pub can_grow: bool,
 }
 
 /// The TLS settings of a pool of ingress nodes.

@@ -12,9 +12,9 @@ use kelson_state::placement::{demanded_template, may_launch};
 use kelson_state::{State, TaskRef};
 
 /// The tasks of one slot on one agent, including sidecars.
-pub(super) struct Instance<'a> {
-    pub(super) main: TaskRef<'a>,
-    pub(super) tasks: Vec<TaskRef<'a>>,
+pub(crate) struct Instance<'a> {
+    pub(crate) main: TaskRef<'a>,
+    pub(crate) tasks: Vec<TaskRef<'a>>,
 }
 
 impl Instance<'_> {
@@ -30,7 +30,7 @@ impl Instance<'_> {
     }
 
     /// Whether it needs no replacement: it was told to stop, or only its sidecars are left.
-    pub(super) fn is_obsolete(&self) -> bool {
+    pub(crate) fn is_obsolete(&self) -> bool {
         self.tasks
             .iter()
             .all(|it| it.stop().is_some() || is_sidecar(*it))
@@ -38,7 +38,7 @@ impl Instance<'_> {
 
     /// The demand for its replacement, and a template with the needs of all its tasks. `None` if no
     /// replacement could be launched.
-    pub(super) fn replacement(&self, state: &State) -> Option<(Demand, TaskTemplate)> {
+    pub(crate) fn replacement(&self, state: &State) -> Option<(Demand, TaskTemplate)> {
         let main = self.main;
         let object = state.object_of(main.workload())?;
         if state.is_skipped(main.seat(), object) {
@@ -80,7 +80,7 @@ fn is_sidecar(task: TaskRef<'_>) -> bool {
 }
 
 /// Groups tasks into instances, by workload.
-pub(super) fn by_workload<'a>(
+pub(crate) fn by_workload<'a>(
     tasks: impl Iterator<Item = TaskRef<'a>>,
 ) -> BTreeMap<WorkloadId, Vec<Instance<'a>>> {
     let mut slots: BTreeMap<_, Vec<TaskRef<'a>>> = BTreeMap::new();

@@ -117,6 +117,7 @@ const ROUTES: &[Route] = &[
     route("/v1/frameworks/query", READER, Scope::Unscoped),
     route("/v1/frameworks/recording", OPERATOR, Scope::Cluster),
     route("/v1/frameworks/call", OPERATOR, Scope::Namespace),
+    route("/v1/pools", READER, Scope::Cluster),
     route("/v1/rebalance", READER, Scope::Cluster),
     route("/v1/history", READER, Scope::Namespace),
     // The handler also checks the scope of the source.

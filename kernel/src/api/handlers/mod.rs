@@ -20,6 +20,7 @@ pub(crate) mod logs;
 pub(crate) mod members;
 pub(crate) mod monitoring;
 pub(crate) mod packages;
+pub(crate) mod pools;
 pub(crate) mod previews;
 pub(crate) mod queries;
 mod restore_selection;

@@ -29,8 +29,14 @@ pub(crate) async fn metrics(
     let usage = super::usage::for_scrape(&kernel, &uri).await;
     // A leader that has lost its followers still calls itself the leader.
     let barrier = timeout(QUORUM_TIMEOUT, kernel.member().read_barrier()).await;
+    let has_quorum = matches!(barrier, Ok(Ok(_)));
+    let pools = match has_quorum && kernel.member().is_leader() {
+        true => super::pools::for_scrape(&kernel).await,
+        false => Vec::new(),
+    };
     let scrape = Scrape {
-        has_quorum: matches!(barrier, Ok(Ok(_))),
+        has_quorum,
+        pools,
         member: kernel.member(),
         watchdog: kernel.watchdog(),
         state: kernel.state(),

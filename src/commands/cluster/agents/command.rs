@@ -50,6 +50,11 @@ enum Action {
     /// If a larger share is lost at once, replacement pauses until enough agents return. Without a
     /// limit, a loss above 25% is replaced at a limited rate. One lost agent is always allowed.
     Limit(Limit),
+    /// Show how many nodes each `AgentPool` needs
+    ///
+    /// The number grows for pending tasks that a new node would run, and shrinks for nodes whose
+    /// tasks fit on others. It requires a cluster-wide reader.
+    Pools,
 }
 
 pub(crate) async fn run(arguments: &Agents, context: &Context) -> Result<Exit> {
@@ -64,12 +69,13 @@ pub(crate) async fn run(arguments: &Agents, context: &Context) -> Result<Exit> {
         )
         .await;
     };
-    let change = AgentAdmin::new(context).await?;
+    let admin = || AgentAdmin::new(context);
     match verb {
-        Action::Drain(drain) => change.drain(drain).await,
-        Action::Cordon(cordon) => change.cordon(cordon).await,
-        Action::Resume(resume) => change.resume(resume).await,
-        Action::Gone(gone) => change.gone(gone).await,
-        Action::Limit(limit) => change.limit(limit).await,
+        Action::Drain(drain) => admin().await?.drain(drain).await,
+        Action::Cordon(cordon) => admin().await?.cordon(cordon).await,
+        Action::Resume(resume) => admin().await?.resume(resume).await,
+        Action::Gone(gone) => admin().await?.gone(gone).await,
+        Action::Limit(limit) => admin().await?.limit(limit).await,
+        Action::Pools => super::pools::run(context).await,
     }
 }
