@@ -188,6 +188,8 @@ features! {
     EphemeralAgents = 5, before: "they are like any other agent";
     /// Nodes have the conditions from `AddressLost` on.
     ExtendedNodeConditions = 5, before: "they are dropped from a report";
+    /// An Environment has `each`, `steps`, `namespace` and `vars`, and a limit of its own.
+    Fleets = 5, before: "the fields are rejected, and Environments count as Sources";
     /// A source needs `may.hostAccess` for tasks that reach their host, also in a manual edit.
     HostAccess = 5, before: "the field is rejected, and edits are not checked";
     /// A scheduler imports the host's functions for slots and demand, of scheduler API 0.1.2.

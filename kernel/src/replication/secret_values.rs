@@ -4,7 +4,7 @@ use std::io::Read as _;
 
 use kelson_model::id::Digest;
 use kelson_model::secret::{KeyView, MAX_FILE, SecretName, SecretStorage};
-use kelson_trust::{Plaintext, storage_of};
+use kelson_trust::{Plaintext, SecretError, storage_of};
 
 use crate::handle::kernel::Kernel;
 use crate::security::secret_error::OpenSecretError;
@@ -21,10 +21,29 @@ impl Kernel {
     /// # Errors
     /// The file cannot be decrypted, or the local value is missing.
     pub fn check_secret(&self, secret: &SecretName, file: &[u8]) -> Result<(), OpenSecretError> {
-        match storage_of(file)? {
-            SecretStorage::Encrypted => Ok(self.keys().check_decrypts(secret, file)?),
-            SecretStorage::OnMembers => self.secret_store().origin(secret).map(drop),
-        }
+        let storage = storage_of(file)?;
+        let check = |secret: &SecretName| -> Result<(), OpenSecretError> {
+            match storage {
+                SecretStorage::Encrypted => Ok(self.keys().check_decrypts(secret, file)?),
+                SecretStorage::OnMembers => self.secret_store().origin(secret).map(drop),
+            }
+        };
+        check(secret).or_else(|error| check(&self.shared_secret(secret, error)?))
+    }
+
+    /// The secret that a fleet shares under this name, if the error shows that the file is not the
+    /// namespace's own. Otherwise returns the error.
+    fn shared_secret(
+        &self,
+        secret: &SecretName,
+        error: OpenSecretError,
+    ) -> Result<SecretName, OpenSecretError> {
+        let is_other = matches!(
+            error,
+            OpenSecretError::File(SecretError::WrongName) | OpenSecretError::NotStored(_)
+        );
+        let shared = is_other.then(|| self.state().shared_secret(secret));
+        shared.flatten().ok_or(error)
     }
 
     /// Returns the value of the secret whose file is the blob `digest`.
@@ -42,6 +61,20 @@ impl Kernel {
 
     /// The value of a secret whose file need not be stored yet.
     pub(crate) async fn open_secret_file(
+        &self,
+        secret: &SecretName,
+        file: Vec<u8>,
+    ) -> Result<Plaintext, OpenSecretError> {
+        match self.open_as(secret, file.clone()).await {
+            Ok(value) => Ok(value),
+            Err(error) => {
+                let shared = self.shared_secret(secret, error)?;
+                self.open_as(&shared, file).await
+            }
+        }
+    }
+
+    async fn open_as(
         &self,
         secret: &SecretName,
         file: Vec<u8>,

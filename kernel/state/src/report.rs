@@ -148,6 +148,10 @@ fn declared_health(
             "nothing has been fetched yet".to_owned(),
         );
     };
+    if let Some(next) = state.unread_revision(record) {
+        let message = format!("{} has not been read yet", next.short());
+        return reported(Health::Progressing, "Updating", message);
+    }
     if let Some(fault) = record.errors.iter().find(|it| it.is_blocking()) {
         let message = format!("{} {} {}", fault.file, fault.code, fault.message);
         return reported(Health::Degraded, "Invalid", message.trim_start().to_owned());

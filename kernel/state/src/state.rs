@@ -26,6 +26,7 @@ mod default_readiness;
 mod drift_size_limits;
 mod ephemeral_agents;
 mod features;
+mod fleets;
 mod isolation;
 mod journal;
 mod lookup_index;

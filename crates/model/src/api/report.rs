@@ -175,6 +175,25 @@ pub struct SourceStatus {
     /// For an Environment: the source that it reads, while that one's suspension applies to it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub suspended_with: Option<String>,
+    /// Whether it is an Environment with `each`, whose objects are its instances.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_fleet: bool,
+    /// Set if it is an instance of a fleet.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub instance: Option<InstanceStatus>,
+}
+
+/// An instance's relation to its fleet.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct InstanceStatus {
+    /// The fleet's name as a source.
+    pub fleet: String,
+    /// The hash of the commit that the fleet has assigned to it. Later commits that do not change
+    /// its objects are not assigned.
+    pub revision: Option<String>,
+    /// The branch that it tracks; absent for the instance of a file.
+    pub branch: Option<String>,
 }
 
 /// GET /v1/fetch: the leader's last fetch of the repository that a source reads.

@@ -5,13 +5,17 @@
 //! after its object: `Source/shop`, `Environment/shop/prod`.
 
 mod backup_grants;
+mod fleet;
 mod host_grants;
 mod inheritance;
 mod route_grants;
 mod selection;
 
+pub use fleet::{EACH_COMMIT, EACH_NAME, Each, FleetStep, Instance, InstanceOrigin, is_fleet};
 pub use inheritance::{effective_spec, parent_of};
 pub use selection::selection_digest;
+
+use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
@@ -32,8 +36,10 @@ pub const ENVIRONMENT: &str = "Environment";
 pub const POLICY: &str = "Policy";
 /// The owner of sources created by `kelson source add`.
 pub const MANUAL_OWNER: &str = "hand";
-/// Maximum number of declared sources.
+/// Maximum number of Sources, and the longest chain of declarations or promotions that is followed.
 pub const MAX_SOURCES: usize = 64;
+/// Maximum number of Environments, including the instances of fleets.
+pub const MAX_ENVIRONMENTS: usize = 10_000;
 
 /// Kinds that a source may manage only if they are granted by name.
 pub const RESERVED_KINDS: [&str; 7] = [
@@ -125,6 +131,21 @@ pub struct SourceSpec {
     pub after: Option<String>,
     /// How long it must be healthy there.
     pub soak: Option<Millis>,
+    /// For an Environment: the namespace of all its objects. A fleet's refers to `$(each.name)`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub namespace: Option<String>,
+    /// For an Environment: variables that take precedence over those of its overlay.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub vars: BTreeMap<String, serde_json::Value>,
+    /// Makes an Environment a fleet.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub each: Option<Each>,
+    /// For a fleet: the order in which its instances get a release.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub steps: Vec<FleetStep>,
+    /// Set on an Environment that a fleet has generated.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub instance: Option<Instance>,
     /// Its permissions.
     pub may: Scope,
     /// How much a validation error blocks.
@@ -342,6 +363,8 @@ pub struct SourcePermissions {
     host_access: bool,
     /// Whether its Routes are limited only by the sources above it.
     inherits_routes: bool,
+    /// For a fleet: its own namespace, where it declares its instances without a grant.
+    fleet_namespace: Option<Namespace>,
 }
 
 const ORDINARY: &str = "*";
@@ -350,7 +373,7 @@ impl SourcePermissions {
     /// The permissions of the source that an object declares. An unreadable specification grants
     /// none.
     pub fn from_declaration(key: &ObjectKey, spec: &Spec) -> Self {
-        let Ok(SourceSpec { may, .. }) = SourceSpec::from_spec(spec) else {
+        let Ok(SourceSpec { may, each, .. }) = SourceSpec::from_spec(spec) else {
             return Self {
                 namespaces: Some(Vec::new()),
                 kinds: Vec::new(),
@@ -361,6 +384,7 @@ impl SourcePermissions {
                 backup_urls: Vec::new(),
                 host_access: false,
                 inherits_routes: false,
+                fleet_namespace: None,
             };
         };
         let is_top = key.namespace == Namespace::default_namespace();
@@ -382,6 +406,7 @@ impl SourcePermissions {
             backup_urls: may.backup_urls,
             host_access: may.host_access,
             inherits_routes: route_grants::is_inherited(key, spec),
+            fleet_namespace: each.map(|_| key.namespace.clone()),
         }
     }
 
@@ -422,6 +447,9 @@ impl SourcePermissions {
 
     /// Describes the permission that is missing for a key's kind or namespace.
     pub fn missing_for_key(&self, key: &ObjectKey) -> Option<String> {
+        if key.kind == ENVIRONMENT && self.fleet_namespace.as_ref() == Some(&key.namespace) {
+            return None;
+        }
         // A Policy in `default` applies everywhere, as does a Cluster or AgentPool in any
         // namespace.
         let is_everywhere = [CLUSTER, AGENT_POOL].contains(&&*key.kind)

@@ -1,6 +1,7 @@
 //! Explains why a Source or Environment is not healthy and in sync.
 
 use std::cmp::Reverse;
+use std::collections::BTreeMap;
 
 use kelson_model::declared::{declares_source, is_for_reconciler, source_name};
 use kelson_model::object::{Health, Namespace, ObjectKey};
@@ -17,6 +18,17 @@ pub(super) fn explain_source(state: &State, key: &ObjectKey) -> Vec<Explanation>
     };
     let mut lines = truncate_lines(explain_overrides(record).collect(), "override");
     lines.extend(explain_promotion(state, &record.name));
+    if state.is_fleet(&record.name) {
+        // Its instances wait for a few common causes.
+        let waiting = record.kept.iter().filter(|it| it.reason.is_waiting());
+        let mut causes: BTreeMap<&str, &ObjectKey> = BTreeMap::new();
+        for kept in waiting {
+            causes.entry(&kept.message).or_insert(&kept.object);
+        }
+        let causes = causes.into_iter();
+        let causes = causes.map(|(why, first)| line("Step", format!("{} {why}", first.name)));
+        lines.extend(truncate_lines(causes.collect(), "cause"));
+    }
     let health = record.health();
     let applied = record.applied.as_ref();
     if let Some(applied) = applied.filter(|_| health != Health::Healthy) {
@@ -37,9 +49,10 @@ pub fn explain_unhealthy(
         return Vec::new();
     }
     let source = source_name(key);
+    let is_fleet = state.is_fleet(&source);
     let own = state.objects.values().filter(|it| {
         it.source.as_ref() == Some(&source)
-            && !is_for_reconciler(&it.key.kind)
+            && (is_fleet || !is_for_reconciler(&it.key.kind))
             && namespace.is_none_or(|wanted| it.key.namespace == *wanted)
     });
     let mut unhealthy: Vec<_> = own

@@ -198,7 +198,9 @@ async fn ensure_key_droppable(kernel: &Kernel, key: &str, anyway: bool) -> Resul
     }
     let dependent = blocking(move || {
         files.into_iter().find(|(secret, file)| {
-            without.open(secret, file) == Err(SecretError::NoKey) && ring.open(secret, file).is_ok()
+            // A secret that a fleet shares has the name of an enclosing namespace.
+            let opens = matches!(ring.open(secret, file), Ok(_) | Err(SecretError::WrongName));
+            opens && without.open(secret, file) == Err(SecretError::NoKey)
         })
     });
     match dependent.await.map_err(|error| failed(&error))? {

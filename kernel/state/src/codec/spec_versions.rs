@@ -92,6 +92,11 @@ fn check(state: &State, key: &ObjectKey, spec: &Value) -> Result<(), Refusal> {
         if spec.pointer("/may/hostAccess").is_some() {
             require_field(Feature::HostAccess, "/may/hostAccess")?;
         }
+        for field in ["each", "steps", "namespace", "vars", "instance"] {
+            if spec.get(field).is_some() {
+                require_field(Feature::Fleets, field)?;
+            }
+        }
     }
     if spec.get("autoscale").is_some() && state.autoscaled_count(key).is_some() {
         require_field(Feature::Autoscaling, "autoscale")?;

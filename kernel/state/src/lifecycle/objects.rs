@@ -5,7 +5,8 @@ use std::sync::Arc;
 use kelson_model::code::Code;
 use kelson_model::declared;
 use kelson_model::declared::{
-    ENVIRONMENT, MAX_SOURCES, OnRemove, SOURCE, SourcePermissions, SourceSpec, declares_source,
+    ENVIRONMENT, MAX_ENVIRONMENTS, MAX_SOURCES, OnRemove, SOURCE, SourcePermissions, SourceSpec,
+    declares_source,
 };
 use kelson_model::feature::Feature;
 use kelson_model::history::{Change, Happening, Operation, Outcome};
@@ -258,12 +259,15 @@ fn remove_source(state: &mut State, context: &Context, declaring: &Object) {
         .filter(|it| it.orphan_denial().is_none())
         .unwrap_or_default();
     let (new_owners, awaited) = (state.transfer_targets(&name), state.wanted_before_pins());
+    // A branch cannot keep its objects beyond its own end.
+    let is_branch = state.has(Feature::Fleets)
+        && (spec.instance.as_ref()).is_some_and(|it| it.branch().is_some());
     let own = state.objects.values();
     let own = own.filter(|it| it.source.as_ref() == Some(&name) && !it.is_removed);
     let (deleted, orphaned): (Vec<_>, Vec<_>) = own.cloned().partition(|it| {
         let is_suspended = |what| record.suspension(what, context.wall).is_some();
         spec.on_remove == OnRemove::Delete
-            && it.lifecycle.prune == PrunePolicy::Auto
+            && (it.lifecycle.prune == PrunePolicy::Auto || is_branch)
             && !is_suspended(None)
             && !is_suspended(Some(&it.key))
             && rights.missing_for_object(&it.key, &it.spec).is_none()
@@ -288,15 +292,18 @@ fn remove_source(state: &mut State, context: &Context, declaring: &Object) {
 
 /// Rejects a state with more sources than the limit.
 pub(crate) fn check_source_count(state: &State) -> Result<(), Refusal> {
-    let all = [SOURCE, ENVIRONMENT].into_iter();
-    if all.flat_map(|kind| state.objects_of_kind(kind)).count() <= MAX_SOURCES {
+    let [sources, environments] = [SOURCE, ENVIRONMENT].map(|it| state.objects_of_kind(it).count());
+    let message = if !state.has(Feature::Fleets) && sources + environments > MAX_SOURCES {
+        format!("a cluster has at most {MAX_SOURCES} Sources and Environments together")
+    } else if sources > MAX_SOURCES {
+        format!("a cluster has at most {MAX_SOURCES} Sources")
+    } else if environments > MAX_ENVIRONMENTS {
+        format!("a cluster has at most {MAX_ENVIRONMENTS} Environments, including instances")
+    } else {
         return Ok(());
-    }
-    Err(refusal(
-        Code::RequestLimitExceeded,
-        format!("a cluster has at most {MAX_SOURCES} Sources and Environments together"),
-        "combine several directories into one source",
-    ))
+    };
+    let hint = "combine several directories into one source";
+    Err(refusal(Code::RequestLimitExceeded, message, hint))
 }
 
 /// Transfers an object that its source no longer declares to one that does. Its tasks keep running.

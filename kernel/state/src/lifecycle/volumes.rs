@@ -1,5 +1,5 @@
 //! Creates, grows, orphans and adopts the persistent volumes of slots. A volume is created with its
-//! first task, survives replacements, and is deleted only on a user's request.
+//! first task, survives replacements, and is deleted only on a user's request or with its branch.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

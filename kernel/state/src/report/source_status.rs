@@ -1,7 +1,7 @@
 //! Reports the status of a source.
 
 use kelson_model::object::Sync;
-use kelson_model::report::SourceStatus;
+use kelson_model::report::{InstanceStatus, SourceStatus};
 use kelson_model::source::{Held, SourceRecord};
 use kelson_model::time::WallTime;
 
@@ -49,5 +49,11 @@ pub(super) fn source_status(
             .pinned(now)
             .and(record.outlook.waiting.as_deref().cloned()),
         suspended_with: parent.map(|it| it.name.clone()),
+        is_fleet: state.is_fleet(&record.name),
+        instance: (state.instance(&record.name)).map(|(fleet, instance)| InstanceStatus {
+            fleet: fleet.to_owned(),
+            revision: instance.revision.as_ref().map(ToString::to_string),
+            branch: instance.branch().map(str::to_owned),
+        }),
     }
 }

@@ -15,8 +15,11 @@ use crate::reply::refusal;
 
 impl State {
     /// The record of the source whose repository an Environment reads, and whose suspension it
-    /// obeys.
+    /// obeys. For an instance of a suspended fleet, that of the fleet.
     pub fn parent_source(&self, source: &str) -> Option<&SourceRecord> {
+        if let Some(fleet) = self.suspended_fleet(source) {
+            return Some(fleet);
+        }
         let parent = declared::parent_of(source, |key| {
             let object = self.objects.get(key)?;
             Some((&object.spec, object.source.as_deref()))

@@ -85,7 +85,10 @@ impl State {
     /// source. One that has applied the claiming revision precedes one that is held.
     pub(crate) fn transfer_targets(&self, of: &str) -> BTreeMap<ObjectKey, String> {
         let mut transfer_targets = BTreeMap::new();
-        let mut others: Vec<_> = self.sources_in_order().filter(|it| it.name != of).collect();
+        let mut others: Vec<&SourceRecord> = (self.sources.values().map(Arc::as_ref))
+            .filter(|it| it.claims().next().is_some() && it.name != of)
+            .collect();
+        others.sort_by_key(|it| declared::source_key(&it.name).is_some());
         others.sort_by_key(|it| it.observed != it.applied);
         for other in others {
             let Some(tenancy) = other.claims().next().and(self.tenancy(&other.name)) else {
@@ -104,7 +107,7 @@ impl State {
     /// The objects that sources declared before they were pinned, and are permitted to own.
     pub(crate) fn wanted_before_pins(&self) -> BTreeSet<ObjectKey> {
         let mut wanted = BTreeSet::new();
-        for source in self.sources.values() {
+        for source in self.sources.values().filter(|it| !it.kept.is_empty()) {
             let Some(tenancy) = self.tenancy(&source.name) else {
                 continue;
             };

@@ -5,8 +5,9 @@ use crate::id::Digest;
 use crate::object::ObjectKey;
 use crate::spec::Spec;
 
-/// The digest of a source's manifest directory and overlay; `None` if it is not declared. `find`
-/// returns an object's specification and owner. The digest is stored, so its input must not change.
+/// The digest of a source's manifest directory, overlay and parameters; `None` if it is not
+/// declared. `find` returns an object's specification and owner. The digest is stored, so its input
+/// must not change.
 pub fn selection_digest<'a>(
     source: &str,
     find: impl Fn(&ObjectKey) -> Option<(&'a Spec, Option<&'a str>)>,
@@ -18,5 +19,10 @@ pub fn selection_digest<'a>(
     let (own, _) = declaration(source)?;
     let (repository, spec) = repository_of(source, declaration);
     let selection = (repository, spec.and_then(|it| it.git?.path), own.overlay);
-    Some(Digest::of(&serde_json::to_vec(&selection).ok()?))
+    let mut text = serde_json::to_vec(&selection).ok()?;
+    let files = own.each.and_then(|it| it.files);
+    if own.namespace.is_some() || !own.vars.is_empty() || files.is_some() {
+        text.extend(serde_json::to_vec(&(own.namespace, own.vars, files)).ok()?);
+    }
+    Some(Digest::of(&text))
 }

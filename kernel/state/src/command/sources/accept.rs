@@ -17,6 +17,7 @@ use kelson_model::request::{Accept, Refusal};
 use kelson_model::source::{Pruned, Release, SourceRecord};
 use kelson_model::time::WallTime;
 
+use super::branch_volumes::{branch_instances, delete_branch_volumes};
 use super::report_source::with_source_prefix;
 use super::set_override::expire_overrides;
 use crate::access_scope::AccessScope;
@@ -180,6 +181,7 @@ pub(crate) fn apply(
             "the plan adopts an object that another source no longer declares".to_owned(),
         ));
     }
+    let branches = branch_instances(state, removals());
     let mut auto_pruned = 0_u32;
     for key in removals() {
         if let Some(new_owner) = new_owners.get(key) {
@@ -191,6 +193,7 @@ pub(crate) fn apply(
             changes.push(change);
         }
     }
+    delete_branch_volumes(state, context, branches)?;
     if staged
         .objects
         .iter()
@@ -337,6 +340,10 @@ fn check_permissions(state: &State, command: &Accept, staged: &Staged) -> Result
         if let Some(objection) =
             tenancy.object_denial(&desired.key, kept.as_ref().unwrap_or(&desired.spec))
         {
+            return Err(permission_denied(objection));
+        }
+        let objection = tenancy.instance_denial(&desired.key, &desired.spec);
+        if let Some(objection) = objection.filter(|_| state.has(Feature::Fleets)) {
             return Err(permission_denied(objection));
         }
     }

@@ -1,6 +1,7 @@
 //! Commands for revisions from git, overrides, drift and manual changes to objects.
 
 pub(super) mod accept;
+mod branch_volumes;
 pub(super) mod confirm;
 pub(super) mod declare_source;
 mod override_checks;

@@ -1,4 +1,4 @@
-//! Deletes a volume at a user's request. Nothing else deletes one.
+//! Deletes a volume at a user's request, or with the branch that it belongs to.
 
 use kelson_model::access::Role;
 use kelson_model::agent::AgentState;

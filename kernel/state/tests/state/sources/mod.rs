@@ -4,6 +4,7 @@ mod accept;
 pub(crate) mod alerts;
 mod confirm;
 mod declared;
+mod fleets;
 mod overrides;
 mod record_drift;
 mod removal;

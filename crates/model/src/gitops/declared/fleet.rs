@@ -1,0 +1,143 @@
+//! Fleets: Environments with `each`, and the instances that they generate.
+//!
+//! A fleet owns no workloads. Its objects are Environments, one for each file or branch, which it
+//! marks with [`Instance`]. No manifest can set that field.
+
+use std::collections::BTreeMap;
+
+use serde::{Deserialize, Serialize};
+
+use super::{ENVIRONMENT, SourceSpec, Tenancy};
+use crate::id::{Digest, Revision};
+use crate::object::{Namespace, ObjectKey};
+use crate::quantity::Millis;
+use crate::spec::Spec;
+
+/// The reference to an instance's name.
+pub const EACH_NAME: &str = "$(each.name)";
+/// The reference to the commit that an instance deploys.
+pub const EACH_COMMIT: &str = "$(each.commit)";
+
+/// What a fleet has one instance for: exactly one of `files` and `branches`.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub struct Each {
+    /// A pattern of paths from the repository root.
+    pub files: Option<String>,
+    /// A pattern of branch names.
+    pub branches: Option<String>,
+    /// Maximum number of branch instances; absent: [`Each::DEFAULT_MAX`].
+    pub max: Option<u32>,
+    /// How long after its last commit a branch loses its instance.
+    pub expire_after: Option<Millis>,
+}
+
+impl Each {
+    /// The default of `max`.
+    pub const DEFAULT_MAX: u32 = 20;
+}
+
+/// One step of a release through a fleet.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub struct FleetStep {
+    /// Selects the instances that have all of these labels, and are in no earlier step.
+    pub labels: BTreeMap<String, String>,
+    /// How long they must be healthy before the next step begins.
+    pub soak: Option<Millis>,
+    /// How many of them are updated concurrently; absent: all.
+    pub at_once: Option<u32>,
+    /// How many of them may fail without stopping the release.
+    pub max_failed: u32,
+}
+
+/// What an instance was generated from.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub enum InstanceOrigin {
+    /// The file with its variables and labels.
+    File(String),
+    /// The branch that it tracks.
+    Branch(String),
+}
+
+/// The part of an Environment's specification that makes it an instance of a fleet.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct Instance {
+    /// The value of `$(each.name)`.
+    pub name: String,
+    /// Its file or branch.
+    pub from: InstanceOrigin,
+    /// The commit that its fleet has assigned to it. Absent only in a dry run.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub revision: Option<Revision>,
+    /// For a file: the digest of what it renders. It keeps its revision while that is unchanged.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub content: Option<Digest>,
+    /// Whether a rollback of the fleet has assigned the revision, so that no hook runs.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub rollback: bool,
+    /// The enclosing namespace whose secrets it may use.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub shared_secrets: Option<Namespace>,
+}
+
+impl Instance {
+    /// The instance that an object declares, if any.
+    pub fn of(key: &ObjectKey, spec: &Spec) -> Option<Self> {
+        let may_be = key.kind == ENVIRONMENT && spec.text().contains("\"instance\"");
+        serde_json::from_value(may_be.then(|| spec.pointer("/instance"))??).ok()
+    }
+
+    /// Its branch, if it has one.
+    pub fn branch(&self) -> Option<&str> {
+        match &self.from {
+            InstanceOrigin::Branch(branch) => Some(branch),
+            InstanceOrigin::File(_) => None,
+        }
+    }
+
+    /// Its file, if it has one.
+    pub fn file(&self) -> Option<&str> {
+        match &self.from {
+            InstanceOrigin::File(file) => Some(file),
+            InstanceOrigin::Branch(_) => None,
+        }
+    }
+}
+
+/// Whether an object is an Environment with `each`.
+pub fn is_fleet(key: &ObjectKey, spec: &Spec) -> bool {
+    key.kind == ENVIRONMENT && spec.text().contains("\"each\"") && spec.pointer("/each").is_some()
+}
+
+impl SourceSpec {
+    /// The namespace of all its objects, if it sets one that has no reference.
+    pub fn target_namespace(&self) -> Option<Namespace> {
+        self.namespace.as_ref()?.parse().ok()
+    }
+}
+
+impl Tenancy {
+    /// Why it may not set an instance, if so. Only a fleet may, and it can share only the secrets
+    /// that its own tasks could read.
+    pub fn instance_denial(&self, key: &ObjectKey, spec: &Spec) -> Option<String> {
+        let instance = Instance::of(key, spec)?;
+        let own = self.chain.first();
+        if own.is_none_or(|(_, it)| it.fleet_namespace.as_ref() != Some(&key.namespace)) {
+            return Some(format!("only an Environment with `each` can set {key}"));
+        }
+        let shared = instance.shared_secrets?;
+        let target = SourceSpec::from_spec(spec).ok();
+        let target = target.and_then(|it| it.target_namespace());
+        let is_allowed = self.covers(&shared) && target.is_some_and(|it| it.is_within(&shared));
+        (!is_allowed).then(|| format!("{key} may not use the secrets of the namespace {shared}"))
+    }
+
+    /// Whether it may manage a namespace.
+    pub fn covers(&self, namespace: &Namespace) -> bool {
+        let (place, mut chain) = (Some(std::slice::from_ref(namespace)), self.chain.iter());
+        !self.is_orphaned && chain.all(|(_, it)| it.missing_for_namespaces(place).is_none())
+    }
+}

@@ -1,0 +1,64 @@
+//! Answers queries about fleets and their instances.
+
+use kelson_model::declared::{self, ENVIRONMENT, Instance, SourceSpec};
+use kelson_model::feature::Feature;
+use kelson_model::id::Revision;
+use kelson_model::overrides::Order;
+use kelson_model::secret::SecretName;
+use kelson_model::source::SourceRecord;
+
+use super::State;
+use crate::object::Object;
+
+impl State {
+    fn declaring_object(&self, source: &str) -> Option<&Object> {
+        let object = self.objects.get(&declared::source_key(source)?)?;
+        self.has(Feature::Fleets).then_some(&**object)
+    }
+
+    /// Whether a source is an Environment with `each`.
+    pub fn is_fleet(&self, source: &str) -> bool {
+        let object = self.declaring_object(source);
+        object.is_some_and(|it| declared::is_fleet(&it.key, &it.spec))
+    }
+
+    /// The fleet of a source that is an instance, and what the fleet has set. Manual edits are
+    /// ignored, because only a fleet's permissions to set it are checked.
+    pub fn instance(&self, source: &str) -> Option<(&str, Instance)> {
+        let object = self.declaring_object(source)?;
+        let instance = Instance::of(&object.key, object.accepted_spec())?;
+        Some((object.source.as_deref()?, instance))
+    }
+
+    /// The record of an instance's fleet, if that has a suspension.
+    pub(super) fn suspended_fleet(&self, source: &str) -> Option<&SourceRecord> {
+        let owner = self.declaring_object(source)?.source.as_ref()?;
+        let record = self.sources.get(owner)?;
+        let mut orders = record.overrides.iter().map(|it| &it.order);
+        let is_suspended = orders.any(|it| *it == Order::Suspend(None));
+        (is_suspended && self.is_fleet(owner)).then_some(&**record)
+    }
+
+    /// The revision that an instance is about to read. Its status describes an earlier one.
+    pub(crate) fn unread_revision(&self, record: &SourceRecord) -> Option<Revision> {
+        let (_, instance) = self.instance(&record.name)?;
+        let is_free = record.overrides.is_empty() && record.holds.is_empty();
+        let known = [record.observed.as_ref(), record.applied.as_ref()];
+        (instance.revision).filter(|it| is_free && !known.contains(&Some(it)))
+    }
+
+    /// The secret of the same name that a fleet shares with the instance in a secret's namespace.
+    pub fn shared_secret(&self, secret: &SecretName) -> Option<SecretName> {
+        let quoted = format!("\"{}\"", secret.namespace);
+        let all = self.objects_of_kind(ENVIRONMENT);
+        let all = all.map(|(_, it)| it.accepted_spec());
+        let mut candidates = all.filter(|it| it.text().contains(&quoted));
+        let namespace = candidates.find_map(|it| {
+            let spec = SourceSpec::from_spec(it).ok()?;
+            let is_here = spec.namespace.as_deref() == Some(secret.namespace.as_str());
+            spec.instance?.shared_secrets.filter(|_| is_here)
+        })?;
+        let name = secret.name.clone();
+        Some(SecretName { namespace, name })
+    }
+}

@@ -1,0 +1,107 @@
+//! Fleets: who may declare an instance, its secrets, and what goes with it.
+
+use kelson_model::code::Code;
+use kelson_model::declared::{ENVIRONMENT, MAX_SOURCES};
+use kelson_model::object::{DesiredObject, PrunePolicy};
+use kelson_model::overrides::Order;
+use kelson_model::secret::SecretName;
+use kelson_model::task::TaskState;
+use kelson_model::volume::VolumeState;
+use kelson_state::command::Command;
+use serde_json::{Value, json};
+
+use crate::support::sources::{accept, declaring, order};
+use crate::support::world::{
+    SOURCE, World, desired, ns, service_in, spec, volume_agent, with_volume,
+};
+
+const FLEET: &str = "Environment/shops";
+const INSTANCE: &str = "Environment/shops-a";
+
+fn instance(from: Value, shared: &str) -> DesiredObject {
+    let spec = json!({
+        "overlay": "shop", "namespace": "shops/a", "onRemove": "delete",
+        "may": {"namespaces": ["shops/a"]},
+        "instance": {"name": "a", "from": from, "sharedSecrets": shared},
+    });
+    declaring(ENVIRONMENT, "shops-a", spec)
+}
+
+fn with_fleet() -> World {
+    let mut world = World::new();
+    let spec = json!({"overlay": "shop", "each": {"files": "*"}, "may": {"namespaces": ["shops"]}});
+    world.commit(vec![declaring(ENVIRONMENT, "shops", spec)], Vec::new());
+    world
+}
+
+#[test]
+fn only_a_fleet_declares_an_instance_and_shares_only_its_own_secrets() {
+    let mut world = with_fleet();
+    let file = || json!({"file": "a.yaml"});
+    for (source, shared) in [(SOURCE, "shops"), (FLEET, "bank"), (FLEET, "shops/b")] {
+        let command = world.stage(source, vec![instance(file(), shared)], Vec::new());
+        assert_eq!(world.refused(command).code, Code::BeyondRights);
+    }
+    accept(&mut world, FLEET, vec![instance(file(), "shops")]);
+    let secret = |namespace: &str| SecretName {
+        namespace: ns(namespace),
+        name: "key".to_owned(),
+    };
+    let shared = |namespace: &str| world.state.shared_secret(&secret(namespace));
+    assert_eq!(shared("shops/a"), Some(secret("shops")));
+    assert_eq!((shared("shops/b"), shared("shops")), (None, None));
+}
+
+#[test]
+fn the_volumes_of_a_branch_go_with_it_and_those_of_a_file_stay() {
+    for (from, is_deleted) in [
+        (json!({"branch": "a"}), true),
+        (json!({"file": "a"}), false),
+    ] {
+        let mut world = with_fleet();
+        let declaration = instance(from, "shops");
+        accept(&mut world, FLEET, vec![declaration.clone()]);
+        let [db, kept] = ["db", "kept"].map(|it| service_in("shops/a", it));
+        let mut objects = vec![
+            desired(&db, with_volume(spec("db", 1), 1)),
+            desired(&kept, spec("kept", 1)),
+        ];
+        objects[1].lifecycle.prune = PrunePolicy::Never;
+        accept(&mut world, INSTANCE, objects);
+        let agent = world.attach(volume_agent(4, 4096));
+        let task = world.launch(&db, 0, agent);
+        world.report_state(task, TaskState::Running);
+        let removal = world.stage(FLEET, Vec::new(), vec![declaration.key]);
+        world.done(removal);
+        let volume = world.state.volumes.values().next().unwrap();
+        assert_eq!(volume.state == VolumeState::Going, is_deleted);
+        assert!(world.object(&db).is_removed);
+        assert_eq!(world.state.objects.contains_key(&kept), !is_deleted);
+    }
+}
+
+#[test]
+fn a_suspended_fleet_suspends_its_instances() {
+    let mut world = with_fleet();
+    accept(
+        &mut world,
+        FLEET,
+        vec![instance(json!({"file": "a"}), "shops")],
+    );
+    let web = desired(&service_in("shops/a", "web"), spec("web", 1));
+    let planned = world.stage(INSTANCE, vec![web], Vec::new());
+    world.done(Command::SetOverride(order(FLEET, Order::Suspend(None))));
+    assert_eq!(world.refused(planned).code, Code::StalePlan);
+}
+
+#[test]
+fn environments_count_as_sources_only_before_cluster_version_5() {
+    let many = || {
+        let names = (0..=MAX_SOURCES).map(|it| format!("e{it}"));
+        Vec::from_iter(names.map(|it| declaring(ENVIRONMENT, &it, json!({"overlay": "a"}))))
+    };
+    accept(&mut World::new(), SOURCE, many());
+    let mut old = World::at(4);
+    let command = old.stage(SOURCE, many(), Vec::new());
+    assert_eq!(old.refused(command).code, Code::RequestLimitExceeded);
+}
