@@ -11,6 +11,7 @@
 
 pub mod diff;
 pub mod drift;
+pub mod fleet;
 mod hook_stamp;
 pub mod manifest;
 pub mod observed;

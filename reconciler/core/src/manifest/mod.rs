@@ -58,7 +58,8 @@ pub use loading::pending_kinds::WaitingObject;
 pub use loading::referenced_files::ReferencedFiles;
 pub use loading::resolve::{FileReference, resolve};
 pub use overlay::{
-    Layout, ManifestListing, ManifestTree, OVERLAY, OverlaySelector, Percentage, amended, is_within,
+    Bindings, InstanceFile, Layout, ManifestListing, ManifestTree, OVERLAY, OverlaySelector,
+    Parameters, Percentage, amended, is_within,
 };
 pub use pointer::join as pointer_join;
 pub use policy::{Policies, denials};

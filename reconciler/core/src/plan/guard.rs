@@ -6,7 +6,7 @@
 
 use std::collections::BTreeSet;
 
-use kelson_model::declared::{self, ENVIRONMENT};
+use kelson_model::declared::{self, ENVIRONMENT, Instance};
 use kelson_model::object::ObjectKey;
 use kelson_model::overrides::Order;
 use kelson_model::reason::HoldReason;
@@ -159,8 +159,12 @@ fn message(effects: &[Effect], removals: &Removals<'_>, blocks: bool) -> String 
         let more = effects.len() - MAX_NAMED;
         parts.push(format!("`kelson plan` lists {more} more"));
     }
+    let is_instance = |it: &&ObservedObject| Instance::of(&it.key, &it.spec).is_some();
     let setting = match removals.confirms_all {
         true => "the source's `prune: confirm`",
+        false if removals.on_confirmation.iter().all(is_instance) => {
+            "an instance with volumes or protections has lost its file"
+        }
         false => "`lifecycle.prune: confirm`",
     };
     match removals.on_confirmation.len() {

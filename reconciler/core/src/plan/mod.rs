@@ -26,7 +26,7 @@ mod transfer;
 
 pub use autoscale_warnings::autoscale_warnings;
 pub use comparison::Comparison;
-pub use effects::{Baseline, Effect, EffectKind, detached_volumes, update_effects};
+pub use effects::{Baseline, Effect, EffectKind, detached_volumes, is_guarded, update_effects};
 pub use gates::apply_gates;
 pub use make::plan;
 pub use model::{

@@ -3,7 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use kelson_model::declared::{self, Tenancy, declares_source};
+use kelson_model::declared::{self, Instance, Tenancy, declares_source};
 use kelson_model::object::{ObjectKey, PrunePolicy};
 use kelson_model::overrides::Order;
 
@@ -190,7 +190,12 @@ pub(super) fn prune<'a>(
     // confirmation.
     let empties =
         is_empty_revision && counts.pruned > 0 && declared::source_key(context.source).is_some();
-    let too_much = (empties || prune_guard::should_hold(counts))
+    // Deleting a branch is the request to delete its instance.
+    let is_of_branch = |live: &&ObservedObject| {
+        Instance::of(&live.key, &live.spec).is_some_and(|it| it.branch().is_some())
+    };
+    let is_excessive = empties || prune_guard::should_hold(counts);
+    let too_much = (is_excessive && !deleted.iter().all(is_of_branch))
         .then(|| guard_message(counts, is_empty_revision));
     let suspect = suspected_renames(lost, loaded, observed, plan)
         .into_values()

@@ -8,6 +8,7 @@ use kelson_model::object::ObjectKey;
 use kelson_model::source::Fault;
 use serde_json::{Value, json};
 
+use super::fleet::{fleet_errors, fleet_fields};
 use crate::manifest::loading::commit::{LoadedCommit, LoadedObject, diagnostic_at};
 use crate::manifest::{Location, check_git, check_verify};
 use crate::template::check_template;
@@ -88,7 +89,7 @@ pub(crate) fn source_schema() -> Value {
 
 /// The JSON Schema of an Environment.
 pub(crate) fn environment_schema() -> Value {
-    let own = json!({
+    let mut own = json!({
         "overlay": name("Overlay to deploy."),
         "source": name("Source in this namespace that provides the repository. Default: the declaring repository."),
         "after": name("Environment in this namespace where a revision must be healthy first. If omitted, tracks the latest revision."),
@@ -97,6 +98,9 @@ pub(crate) fn environment_schema() -> Value {
             "type": "string", "format": "duration",
         },
     });
+    if let (Some(own), Value::Object(more)) = (own.as_object_mut(), fleet_fields()) {
+        own.extend(more);
+    }
     let description = "A source that deploys one overlay of a repository.";
     let mut schema = schema("Environment", description, "overlay", own);
     for field in ["apply", "approve", "windows"] {
@@ -255,6 +259,7 @@ pub fn declaration_errors(spec: &SourceSpec) -> Vec<(String, String, String)> {
         let hint = "set `after` to the preceding Environment";
         report("/soak", "there is no environment to soak in", hint);
     }
+    errors.extend(fleet_errors(spec));
     errors
 }
 

@@ -64,6 +64,17 @@ pub struct LoadedObject {
 impl Eq for LoadedObject {}
 
 impl LoadedObject {
+    /// An object that no manifest declares, so that its fields have no positions.
+    pub fn generated(desired: DesiredObject) -> Arc<Self> {
+        Arc::new(Self {
+            desired,
+            spans: Spans::default(),
+            file_refs: Vec::new(),
+            text: Arc::from(""),
+            layers: None,
+        })
+    }
+
     /// The file and position of a field's value.
     pub fn origin_of(&self, pointer: &str) -> Origin {
         let position = self.spans.value(pointer);

@@ -314,6 +314,7 @@ impl FileContext<'_> {
         collected.errors.append(&mut bad_paths);
         let (mut secret_refs, mut misplaced) = secrets::file_refs(
             file_of,
+            self.layers.and_then(|it| it.shared_secrets()),
             self.kinds,
             &envelope.key,
             &programs,

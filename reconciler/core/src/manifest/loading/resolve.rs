@@ -239,7 +239,7 @@ fn digests_of(
     for file_ref in &object.file_refs {
         let Some(digest) = file_ref.paths.iter().find_map(|path| find(path)) else {
             let (message, hint) = match &file_ref.secret {
-                Some(secret) => super::secrets::missing(secret),
+                Some(secret) => super::secrets::missing(secret, &file_ref.paths),
                 None => (
                     format!("the commit has no file {}", file_ref.paths.join(" or ")),
                     "commit the file, or correct the path, which is relative to the \

@@ -4,10 +4,11 @@ use kelson_model::backup_spec;
 use kelson_model::code::Code;
 use kelson_model::declared::SOURCE;
 use kelson_model::interpolation::names;
-use kelson_model::object::ObjectKey;
+use kelson_model::object::{Namespace, ObjectKey};
 use kelson_model::route::RouteSpec;
 use kelson_model::secret::{
-    self, MAX_SECRETS_PER_TASK, SECRET_REF, SOURCE_SECRET_POINTERS, SecretName, SecretStorage,
+    self, MAX_SECRETS_PER_TASK, SECRET_REF, SECRETS_DIRECTORY, SOURCE_SECRET_POINTERS, SecretName,
+    SecretStorage,
 };
 use kelson_model::spec::find;
 use serde_json::Value;
@@ -30,9 +31,11 @@ const ARGUMENTS: [&str; 6] = [
 ];
 
 /// The file references for an object's secrets. Each resolves to the nearest secrets directory that
-/// has it, searching upwards from the manifest. `file_of` maps a line to its file.
+/// has it, searching upwards from the manifest, and then likewise in the namespace `shared`.
+/// `file_of` maps a line to its file.
 pub(crate) fn file_refs<'a>(
     file_of: impl Fn(u32) -> &'a str,
+    shared: Option<&Namespace>,
     kinds: &Kinds,
     key: &ObjectKey,
     programs: &[String],
@@ -81,12 +84,22 @@ pub(crate) fn file_refs<'a>(
         let directories = file
             .rmatch_indices('/')
             .filter_map(|(at, _)| file.get(..=at));
-        let in_directory =
-            |directory| SecretStorage::ALL.map(|kept| format!("{directory}{}", secret.path(kept)));
+        let directories = Vec::from_iter(directories.chain([""]));
+        let shared = shared.map(|namespace| SecretName {
+            namespace: namespace.clone(),
+            name: secret.name.clone(),
+        });
+        let mut paths = Vec::new();
+        for candidate in std::iter::once(&secret).chain(&shared) {
+            for directory in &directories {
+                let path = |kept| format!("{directory}{}", candidate.path(kept));
+                paths.extend(SecretStorage::ALL.map(path));
+            }
+        }
         Some(FileReference {
             pointer,
             digest_at: format!("{holder}/digest"),
-            paths: directories.chain([""]).flat_map(in_directory).collect(),
+            paths,
             secret: Some(secret),
         })
     };
@@ -152,9 +165,18 @@ fn invalid_uses(spec: &Value, template: &str, own: &[String]) -> Vec<(String, St
     found
 }
 
-/// The message and hint for a secret that has no file in the commit.
-pub(crate) fn missing(secret: &SecretName) -> (String, String) {
-    let SecretName { namespace, name } = secret;
+/// The message and hint for a secret that has no file at any of `paths`. The last of them is in the
+/// widest namespace, where one file serves all instances of a fleet.
+pub(crate) fn missing(secret: &SecretName, paths: &[String]) -> (String, String) {
+    let widest = paths.last().and_then(|it| {
+        let inside = it.strip_prefix(SECRETS_DIRECTORY)?.strip_prefix('/')?;
+        inside.rsplit_once('/')?.0.parse::<Namespace>().ok()
+    });
+    let secret = SecretName {
+        namespace: widest.unwrap_or_else(|| secret.namespace.clone()),
+        name: secret.name.clone(),
+    };
+    let SecretName { namespace, name } = &secret;
     let path = secret.path(SecretStorage::Encrypted);
     (
         format!("the commit has no {path} in the manifest's directory or a parent"),

@@ -99,12 +99,7 @@ pub(crate) fn overlay_schema() -> Value {
                 "description": "Deploys its objects like plain manifests of its directory, without an Environment.",
                 "type": "boolean",
             },
-            "vars": {
-                "description": "Values for $(vars.NAME) in the bases and this file.",
-                "type": "object", "maxProperties": 256,
-                "propertyNames": {"pattern": "^[A-Za-z_][A-Za-z0-9_]*$", "maxLength": 63},
-                "additionalProperties": {"type": ["string", "number", "boolean"], "maxLength": 4096},
-            },
+            "vars": super::vars_schema("Values for $(vars.NAME) in the bases and this file."),
             "images": {
                 "description": "Version overrides for fields named image, applied before patches.",
                 "type": "array", "maxItems": 256, "items": image,

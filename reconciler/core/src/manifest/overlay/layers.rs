@@ -7,9 +7,11 @@
 use std::sync::Arc;
 
 use kelson_model::code::Code;
+use kelson_model::object::Namespace;
 use kelson_model::source::{Fault, Related};
 
 use super::declaration::Overlay;
+use super::parameters::Bindings;
 use crate::manifest::diagnostics::error::SpanError;
 use crate::manifest::yaml::lines::Lines;
 use crate::manifest::yaml::parse::MAX_FILE_BYTES;
@@ -19,18 +21,32 @@ use crate::manifest::yaml::tree::{Content, Node, Position, Range};
 const STRIDE: u32 = 1 << 21;
 const _: () = assert!(MAX_FILE_BYTES < STRIDE as usize - 2);
 
-/// The overlays applied to a base, outermost first.
+/// The overlays applied to a base, outermost first, and the parameters of their Environment.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct Layers(Vec<Arc<Overlay>>);
+pub(crate) struct Layers(Vec<Arc<Overlay>>, Option<Arc<Bindings>>);
 
 impl PartialEq for Layers {
     fn eq(&self, other: &Self) -> bool {
         let content = |it: &Arc<Overlay>| (Arc::clone(&it.path), Arc::clone(&it.text));
-        self.0.iter().map(content).eq(other.0.iter().map(content))
+        self.0.iter().map(content).eq(other.0.iter().map(content)) && self.1 == other.1
     }
 }
 
 impl Layers {
+    /// No overlay yet.
+    pub(super) fn bound(bindings: Option<Arc<Bindings>>) -> Self {
+        Self(Vec::new(), bindings)
+    }
+
+    pub(super) fn bindings(&self) -> Option<&Bindings> {
+        self.1.as_deref()
+    }
+
+    /// The namespace whose secrets the objects may use besides their own.
+    pub(crate) fn shared_secrets(&self) -> Option<&Namespace> {
+        self.bindings()?.shared_secrets()
+    }
+
     /// Adds an inner overlay. Also returns its document with offset line numbers.
     pub(super) fn with(&self, overlay: &Arc<Overlay>, document: &Node) -> (Self, Node) {
         let mut layers = self.clone();

@@ -7,7 +7,8 @@
 //! `image` and `patch`, and `select` chooses a commit's objects, with or without an overlay.
 //! `claims` separates bases from plain manifests. `layers` maps a value back to its file.
 //! `contribution` is the cached result per file, so that only bases in the working set are
-//! rendered. `amend` writes manual changes back to an overlay.
+//! rendered. `amend` writes manual changes back to an overlay. `parameters` applies the namespace
+//! and variables of an Environment, and those of an `instance_file`.
 
 mod amend;
 mod base_detection;
@@ -15,7 +16,9 @@ mod bases;
 mod contribution;
 mod declaration;
 mod image;
+mod instance_file;
 mod layers;
+mod parameters;
 mod patch;
 mod percentage;
 mod render;
@@ -30,6 +33,9 @@ pub use contribution::Layout;
 pub(crate) use contribution::{Contribution, Contributions, UsageMark};
 pub use declaration::OVERLAY;
 pub(crate) use declaration::{Overlay, overlay_schema};
+pub use instance_file::InstanceFile;
+pub(crate) use instance_file::{labels_schema, vars_schema};
 pub(crate) use layers::Layers;
+pub use parameters::{Bindings, Parameters};
 pub use percentage::Percentage;
 pub use select::OverlaySelector;

@@ -21,6 +21,7 @@ use super::contribution::{Layout, UsageMark};
 use super::declaration::{Overlay, items};
 use super::image;
 use super::layers::Layers;
+use super::parameters::Bindings;
 use super::patch;
 use super::variables::Variables;
 use crate::manifest::diagnostics::error::SpanError;
@@ -91,6 +92,7 @@ pub(super) struct RenderedBase {
 /// unless an overlay failed.
 pub(super) fn render(
     overlays: &[Arc<Overlay>],
+    bindings: Option<&Arc<Bindings>>,
     bases: &mut Bases<'_>,
 ) -> (Vec<RenderedBase>, Vec<Fault>, Option<Layout>) {
     let budget = Budget(bases.file_cache.work());
@@ -104,8 +106,15 @@ pub(super) fn render(
         has_failed: false,
     };
     let mut rendered = Vec::new();
+    let (above, outer) = (
+        Layers::bound(bindings.cloned()),
+        bindings.map(|it| &it.variables),
+    );
     for overlay in overlays {
-        rendered.extend(renderer.render_isolated(overlay, &Layers::default(), None));
+        rendered.extend(renderer.render_isolated(overlay, &above, outer));
+    }
+    if let Some(bindings) = bindings {
+        renderer.apply_bindings(bindings, &mut rendered);
     }
     let layout = renderer.bases.layout(renderer.layers);
     let has_failed = renderer.has_failed;
@@ -134,6 +143,22 @@ struct Renderer<'a, 'b> {
 }
 
 impl Renderer<'_, '_> {
+    /// Sets the Environment's namespace, and checks that its variables were used.
+    fn apply_bindings(&mut self, bindings: &Bindings, rendered: &mut Vec<RenderedBase>) {
+        let documents = rendered.iter_mut().flat_map(|it| &mut it.documents);
+        documents.for_each(|it| bindings.set_namespace(it));
+        if !self.base_errors.is_empty() {
+            return;
+        }
+        let warnings = bindings.unused_in_environment(&self.used);
+        self.bases.warnings.extend(warnings);
+        self.base_errors = bindings.unused_in_file(&self.used);
+        if !self.base_errors.is_empty() {
+            self.has_failed = true;
+            rendered.clear();
+        }
+    }
+
     /// Advances to the next step. Returns its number and the marks of cached bases for it.
     fn next_step(&mut self) -> (usize, Vec<String>) {
         self.step += 1;
@@ -187,6 +212,11 @@ impl Renderer<'_, '_> {
         let report = |error: SpanError| vec![layers.locate(overlay.to_diagnostic(error), None)];
         let work = WORK_PER_OVERLAY + weight(&document);
         self.budget.charge(work, &document).map_err(report)?;
+        if let Some(bindings) = layers.bindings()
+            && let Some((default, given)) = variables.external_mismatch(written)
+        {
+            return Err(vec![bindings.type_error(overlay, default, given)]);
+        }
         let variables = variables.with_defaults_from(&document).map_err(report)?;
         let (used, budget) = (&mut self.used, &mut self.budget);
         variables

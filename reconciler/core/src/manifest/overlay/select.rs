@@ -5,16 +5,19 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use kelson_model::code::Code;
-use kelson_model::declared::POLICY;
+use kelson_model::declared::{POLICY, is_fleet};
 use kelson_model::object::Namespace;
 use kelson_model::source::{Fault, Related};
+use serde_json::Value;
 
 use super::base_detection::{Claims, MAX_OVERLAYS};
 use super::bases::{Bases, ManifestTree};
 use super::contribution::Layout;
 use super::declaration::Overlay;
 use super::layers::Layers;
+use super::parameters::Bindings;
 use super::render::{RenderedBase, overlay_error, render};
+use crate::fleet::Pattern;
 use crate::manifest::diagnostics::suggestions::nearest;
 use crate::manifest::loading::commit::{CheckedFiles, LoadedCommit, assemble};
 use crate::manifest::loading::file::{self, FileOutcome};
@@ -26,6 +29,8 @@ use crate::manifest::yaml::tree::truncate;
 #[derive(Debug, Default)]
 pub struct OverlaySelector {
     selected: Option<String>,
+    /// The parameters of the selected overlay.
+    bindings: Option<Arc<Bindings>>,
     /// The files that were overlays when they could last be read.
     known: BTreeSet<Arc<str>>,
     /// The layout of the last assembled commit.
@@ -36,6 +41,15 @@ impl OverlaySelector {
     /// Selects an overlay by name, or the plain objects with `None`.
     pub fn select(&mut self, overlay: Option<String>) {
         self.selected = overlay;
+    }
+
+    /// Sets the parameters of the selected overlay. Returns whether they have changed.
+    pub fn bind(&mut self, bindings: Option<Bindings>) -> bool {
+        let is_other = self.bindings.as_deref() != bindings.as_ref();
+        if is_other {
+            self.bindings = bindings.map(Arc::new);
+        }
+        is_other
     }
 
     /// The name and target namespace of each overlay last read. Overlays without a single certain
@@ -113,12 +127,20 @@ impl OverlaySelector {
         };
         // Render it first, so that other overlays cannot exhaust the limit on bases.
         let selected = self.selected.as_deref();
-        let selected = selected.map(|name| load_overlay(name, &overlays, &mut bases));
+        let bindings = self.bindings.as_ref();
+        let selected = selected.map(|name| load_overlay(name, bindings, &overlays, &mut bases));
         let mut claims = Claims::from_overlays(&overlays, &mut bases);
         claims.errors.extend(hidden);
-        let unclaimed = outcomes
-            .iter()
-            .filter(|(file, outcome)| outcome.overlay.is_none() && !claims.has(&file.path));
+        let fleets = instance_patterns(files);
+        let is_instance = |path: &str, outcome: &FileOutcome| {
+            let mut patterns = fleets.iter().filter_map(|it| Pattern::parse(it).ok());
+            outcome.objects.is_empty() && patterns.any(|it| it.file_name(path).is_some())
+        };
+        let unclaimed = outcomes.iter().filter(|(file, outcome)| {
+            outcome.overlay.is_none()
+                && !claims.has(&file.path)
+                && !is_instance(&file.path, outcome)
+        });
         let plain = unclaimed
             .clone()
             .filter(|(file, _)| !claims.covers(&file.path));
@@ -136,7 +158,7 @@ impl OverlaySelector {
                 loaded
             }
             None if claims.errors.is_empty() => {
-                let (rendered, mut faults, layout) = render(&deployed, &mut bases);
+                let (rendered, mut faults, layout) = render(&deployed, None, &mut bases);
                 self.layout = layout.filter(|_| claims.local_errors.is_empty());
                 for unresolved in &claims.local_errors {
                     let blocks = unclaimed
@@ -220,8 +242,22 @@ impl OverlaySelector {
     }
 }
 
+/// The `each.files` of the Environments that read this repository. Their files are not manifests.
+fn instance_patterns(files: CheckedFiles<'_>) -> Vec<String> {
+    let objects = files.outcomes.values().flat_map(|it| &it.objects);
+    let fleets = objects.map(|it| &it.desired);
+    let fleets = fleets.filter(|it| is_fleet(&it.key, &it.spec));
+    let own = fleets.filter(|it| it.spec.pointer("/source").is_none());
+    let patterns = own.filter_map(|it| match it.spec.pointer("/each/files")? {
+        Value::String(pattern) => Some(pattern),
+        _ => None,
+    });
+    patterns.collect()
+}
+
 fn load_overlay(
     name: &str,
+    bindings: Option<&Arc<Bindings>>,
     all: &[Arc<Overlay>],
     bases: &mut Bases<'_>,
 ) -> (LoadedCommit, Option<Layout>) {
@@ -231,7 +267,7 @@ fn load_overlay(
         (Some(one), Some(other)) => return (errors_only(duplicate_errors(name, one, other)), None),
         (None, _) => return (errors_only(unknown_overlay_errors(name, all)), None),
     };
-    let (rendered, faults, layout) = render(std::slice::from_ref(overlay), bases);
+    let (rendered, faults, layout) = render(std::slice::from_ref(overlay), bindings, bases);
     let outcomes: Vec<Arc<FileOutcome>> = rendered.into_iter().map(|it| check(it, bases)).collect();
     let mut loaded = assemble(outcomes.iter().map(Arc::as_ref));
     loaded.reject(faults);

@@ -1,4 +1,5 @@
-//! Substitutes overlay variables, `$(vars.NAME)`, in values. Keys cannot contain them.
+//! Substitutes overlay variables, `$(vars.NAME)`, and the `$(each.NAME)` of a fleet's instance in
+//! values. Keys cannot contain them.
 //!
 //! `${NAME}` and `$$` are expanded for the task later, and are left unchanged.
 
@@ -10,15 +11,53 @@ use super::percentage::Percentage;
 use super::render::{Budget, overlay_error};
 use crate::manifest::diagnostics::error::SpanError;
 use crate::manifest::diagnostics::suggestions::nearest;
-use crate::manifest::yaml::tree::{Content, Node, Scalar, truncate};
+use crate::manifest::yaml::tree::{Content, Entry, Node, Position, Scalar, truncate};
 
 pub(super) const VARIABLE_PREFIX: &str = "$(vars.";
+const EACH_PREFIX: &str = "$(each.";
+
+fn has_reference(text: &str) -> bool {
+    text.contains(VARIABLE_PREFIX) || text.contains(EACH_PREFIX)
+}
+
+/// Whether a variable's value is not written in an overlay.
+fn is_external(value: &Node) -> bool {
+    value.position == Position::default()
+}
 
 /// The variables in scope, each with its value and position.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Variables(BTreeMap<String, Arc<(Node, Scalar)>>);
 
 impl Variables {
+    /// Sets a variable from outside the overlays, and resolves its references to `each`.
+    pub(super) fn define(&mut self, name: &str, value: &Node) -> Result<(), SpanError> {
+        let mut node = value.clone();
+        self.substitute(&mut node, &mut BTreeSet::new(), &mut Budget::default())?;
+        (node.position, node.end, node.alias_range) = Default::default();
+        if let Content::Scalar(scalar) = node.content.clone() {
+            self.0.insert(name.to_owned(), Arc::new((node, scalar)));
+        }
+        Ok(())
+    }
+
+    /// A variable of an overlay that a value of another type overrides from outside, and that
+    /// value.
+    pub(super) fn external_mismatch<'a>(
+        &'a self,
+        overlay: &'a Node,
+    ) -> Option<(&'a Entry, &'a Node)> {
+        let own = overlay.at("/spec/vars")?.as_mapping()?;
+        own.iter().find_map(|entry| {
+            let (node, given) = &**self.0.get(&entry.key)?;
+            let Content::Scalar(default) = &entry.value.content else {
+                return None;
+            };
+            let differs = discriminant(&given.scalar_type) != discriminant(&default.scalar_type);
+            (differs && is_external(node)).then_some((entry, node))
+        })
+    }
+
     /// Adds the variables of an inner overlay. Outer values take precedence.
     pub(super) fn with_defaults_from(&self, overlay: &Node) -> Result<Self, SpanError> {
         let mut all = self.clone();
@@ -43,6 +82,11 @@ impl Variables {
             if let Some(percentage) = percentage {
                 own.text = all.evaluate(percentage, &node)?;
                 node.content = Content::Scalar(own.clone());
+            } else if own.text.contains(EACH_PREFIX) && !all.0.contains_key(&entry.key) {
+                all.substitute(&mut node, &mut BTreeSet::new(), &mut Budget::default())?;
+                if let Content::Scalar(resolved) = &node.content {
+                    own = resolved.clone();
+                }
             }
             let value = || Arc::new((node, own));
             let (node, given) = &**all.0.entry(entry.key.clone()).or_insert_with(value);
@@ -78,7 +122,7 @@ impl Variables {
         budget: &mut Budget,
     ) -> Result<(), SpanError> {
         let scalar = match &mut node.content {
-            Content::Scalar(scalar) if scalar.text.contains(VARIABLE_PREFIX) => scalar.clone(),
+            Content::Scalar(scalar) if has_reference(&scalar.text) => scalar.clone(),
             Content::Scalar(_) => return Ok(()),
             Content::Sequence(items) => {
                 let mut items = items.iter_mut();
@@ -86,7 +130,7 @@ impl Variables {
             }
             Content::Mapping(entries) => {
                 return entries.iter_mut().try_for_each(|entry| {
-                    if entry.key.contains(VARIABLE_PREFIX) {
+                    if has_reference(&entry.key) {
                         let mut key = entry.value.clone();
                         (key.position, key.end) = (entry.key_range.start, entry.key_range.end);
                         let message =
@@ -105,7 +149,10 @@ impl Variables {
         let mut rest = scalar.text.as_str();
         while let Some((before, from)) = rest.find('$').and_then(|at| rest.split_at_checked(at)) {
             text.push_str(before);
-            let Some(inside) = from.strip_prefix(VARIABLE_PREFIX) else {
+            let each = from
+                .strip_prefix("$(")
+                .filter(|_| from.starts_with(EACH_PREFIX));
+            let Some(inside) = from.strip_prefix(VARIABLE_PREFIX).or(each) else {
                 let sign = if from.starts_with("$$") { "$$" } else { "$" };
                 text.push_str(sign);
                 rest = from.strip_prefix(sign).unwrap_or_default();
@@ -120,7 +167,10 @@ impl Variables {
             used.insert(name.to_owned());
             // An unquoted scalar that is only a reference takes the variable's type and position.
             if scalar.is_plain && from.len() == scalar.text.len() && after.is_empty() {
-                *node = value.clone();
+                match is_external(value) {
+                    true => node.content = value.content.clone(),
+                    false => *node = value.clone(),
+                }
                 return Ok(());
             }
             text.push_str(&given.text);
@@ -139,6 +189,9 @@ impl Variables {
         let name = truncate(name);
         let hint = match nearest(&name, self.0.keys().map(String::as_str)) {
             Some(suggestion) => format!("did you mean {}?", suggestion.word),
+            None if name.starts_with("each.") => {
+                "only an Environment with `each` sets each.name and each.commit".to_owned()
+            }
             None => "give it a value in spec.vars of the overlay".to_owned(),
         };
         overlay_error(node, format!("there is no variable {name}"), &hint)

@@ -12,7 +12,7 @@ mod steps;
 mod volumes;
 
 pub use effect::{Baseline, Effect, EffectKind};
-pub use steps::update_effects;
 pub(super) use steps::{change_effects, deletion_effects};
+pub use steps::{is_guarded, update_effects};
 pub use volumes::detached_volumes;
 pub(super) use volumes::is_replaced_by_empty;

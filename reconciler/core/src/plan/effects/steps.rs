@@ -1,6 +1,6 @@
 //! Collects the effects of creations, updates and deletions.
 
-use kelson_model::object::ObjectKey;
+use kelson_model::object::{ObjectKey, PrunePolicy};
 use kelson_model::spec::Spec;
 
 use super::effect::{Effect, EffectKind};
@@ -47,6 +47,17 @@ pub(crate) fn change_effects(
 /// The data and the protections that are lost with an object.
 pub(crate) fn deletion_effects(live: &ObservedObject, kinds: &Kinds) -> Option<Effect> {
     volumes::of_deletion(live, kinds).or_else(|| protections::of_deletion(live, kinds))
+}
+
+/// Whether deleting all of these objects would need a confirmation, apart from the prune guard.
+pub fn is_guarded(loaded: &LoadedCommit, kinds: &Kinds) -> bool {
+    loaded.objects.iter().any(|object| {
+        let desired = &object.desired;
+        let live = ObservedObject::assumed(desired.key.clone(), desired.spec.clone(), "");
+        let is_disposable = object.spans.is_explicit("/metadata/lifecycle/prune");
+        desired.lifecycle.prune != PrunePolicy::Auto
+            || !is_disposable && deletion_effects(&live, kinds).is_some()
+    })
 }
 
 /// The effects of replacing a specification. The keys differ if the object is renamed.

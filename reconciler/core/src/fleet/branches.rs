@@ -1,0 +1,246 @@
+//! Chooses the branches that have an instance.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use kelson_model::declared::{Each, Instance, InstanceOrigin, source_name};
+use kelson_model::id::Revision;
+use kelson_model::object::{Namespace, ObjectKey};
+use kelson_model::time::WallTime;
+
+use super::declaration::Fleet;
+use crate::observed::Observed;
+
+/// A branch of the repository.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Branch {
+    /// Its name, without `refs/heads/`.
+    pub name: String,
+    /// Its newest commit.
+    pub tip: Revision,
+    /// The time of that commit, if the fleet needs it and it could be read.
+    pub committed: Option<WallTime>,
+}
+
+/// The desired instances of a fleet of branches.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct BranchSelection {
+    /// The instances, with their revisions.
+    pub instances: Vec<Instance>,
+    /// What a user may not expect, each as a message and a hint.
+    pub warnings: Vec<(String, &'static str)>,
+    /// When the next instance expires.
+    pub wake: Option<WallTime>,
+}
+
+/// Selects the instances. `live` has the existing ones, each with whether it is pinned or
+/// suspended, which keeps it beyond the end of its branch. Without a listing, all stay as they are.
+///
+/// An existing instance precedes any new one, both for `max` and for its name. No branch gets a
+/// namespace that another source uses, or the secrets of one that has another source's.
+pub fn select_branches(
+    fleet: &Fleet,
+    listing: Option<&[Branch]>,
+    live: &[(&Instance, bool)],
+    observed: &Observed,
+    now: WallTime,
+) -> BranchSelection {
+    let mut selection = BranchSelection::default();
+    let users = Users::find(fleet, live, observed);
+    let shared = fleet.enclosing.clone().filter(|_| users.secrets.is_none());
+    if let Some(key) = users.secrets {
+        let message = format!(
+            "branches get none of the secrets in {}, because {key} uses them",
+            key.namespace
+        );
+        let hint = "give the branches an enclosing `namespace` of their own";
+        selection.warnings.push((message, hint));
+    }
+    let branches = live.iter().filter_map(|(it, _)| Some((it.branch()?, *it)));
+    let existing: BTreeMap<&str, &Instance> = branches.collect();
+    let mut all = Vec::from_iter(listing.unwrap_or_default());
+    all.sort_by_key(|it| !existing.contains_key(it.name.as_str()));
+    let is_kept = |it: &&(&Instance, bool)| it.0.branch().is_some() && (it.1 || listing.is_none());
+    let kept = live.iter().filter(is_kept);
+    let mut chosen = BTreeMap::from_iter(kept.map(|(it, _)| (it.name.clone(), (*it).clone())));
+    let max = fleet.each.max.unwrap_or(Each::DEFAULT_MAX) as usize;
+    let mut expired = Vec::new();
+    for branch in all {
+        let Some(name) = fleet.branches().and_then(|it| it.branch_name(&branch.name)) else {
+            continue;
+        };
+        let is_new = !existing.contains_key(branch.name.as_str());
+        let lifetime = fleet.each.expire_after;
+        let end = branch.committed.zip(lifetime);
+        let end = end.map(|(at, lifetime)| WallTime(at.0.saturating_add(lifetime.0)));
+        if end.is_some_and(|it| it <= now) {
+            expired.push(branch.name.as_str());
+            continue;
+        }
+        let holder = chosen.get(&name).and_then(Instance::branch);
+        let obstacle = match fleet.namespace_of(&name) {
+            Err(message) => Some((message, "rename the branch")),
+            Ok(_) if !is_new => None,
+            Ok(_) if lifetime.is_some() && end.is_none() => {
+                let hint = "check the repository with `kelson source fetch`";
+                Some(("its commit cannot be read".to_owned(), hint))
+            }
+            Ok(_) if holder.is_some() => holder.map(|other| {
+                let message = format!("the branch {other} also has the name {name}");
+                (message, "rename one of them")
+            }),
+            Ok(_) if chosen.len() >= max => {
+                let message = format!("the limit of {max} instances is reached");
+                Some((message, "delete a branch, or raise `each.max`"))
+            }
+            Ok(namespace) => users.of(&namespace).map(|key| {
+                let message = format!("its namespace has {key}, which another source owns");
+                (message, "rename the branch")
+            }),
+        };
+        if let Some((why, hint)) = obstacle {
+            let message = format!("the branch {} has no instance: {why}", branch.name);
+            selection.warnings.push((message, hint));
+            continue;
+        }
+        selection.wake = selection.wake.into_iter().chain(end).min();
+        let instance = Instance {
+            revision: Some(branch.tip.clone()),
+            ..fleet.instance(&name, InstanceOrigin::Branch(branch.name.clone()))
+        };
+        chosen.insert(name, instance);
+    }
+    if let Some(first) = expired.first() {
+        let message = match expired.len() - 1 {
+            0 => format!("the branch {first} has expired"),
+            more => format!("the branch {first} and {more} more have expired"),
+        };
+        let hint = "a new commit deploys a branch again; delete those that are finished";
+        selection.warnings.push((message, hint));
+    }
+    let instances = chosen.into_values().map(|instance| Instance {
+        shared_secrets: shared.clone(),
+        ..instance
+    });
+    selection.instances = instances.collect();
+    selection
+}
+
+/// The objects of other sources in the namespaces that a fleet would use.
+struct Users<'a> {
+    by_namespace: BTreeMap<&'a Namespace, &'a ObjectKey>,
+    /// One in the enclosing namespace that has a secret.
+    secrets: Option<&'a ObjectKey>,
+}
+
+impl<'a> Users<'a> {
+    fn find(fleet: &Fleet, live: &[(&Instance, bool)], observed: &'a Observed) -> Self {
+        let own = live.iter().map(|it| source_name(&fleet.key_of(&it.0.name)));
+        let own: BTreeSet<String> = own.collect();
+        let (mut by_namespace, mut secrets) = (BTreeMap::new(), None);
+        for (key, object) in observed {
+            let is_other = || object.source.as_ref().is_none_or(|it| !own.contains(it));
+            if fleet.enclosing.as_ref() == Some(&key.namespace) {
+                secrets = secrets.or(object.spec.text().contains("\"secretRef\"").then_some(key));
+            } else if fleet.may_use(&key.namespace) && is_other() {
+                by_namespace.entry(&key.namespace).or_insert(key);
+            }
+        }
+        Self {
+            by_namespace,
+            secrets,
+        }
+    }
+
+    fn of(&self, namespace: &Namespace) -> Option<&'a ObjectKey> {
+        let mut all = self.by_namespace.iter();
+        all.find(|(it, _)| it.is_within(namespace)).map(|it| *it.1)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    #![expect(clippy::unwrap_used, clippy::indexing_slicing, reason = "tests")]
+    use kelson_model::declared::{ENVIRONMENT, Tenancy};
+    use serde_json::{Value, json};
+
+    use super::*;
+    use crate::observed::ObservedObject;
+
+    const NOW: WallTime = WallTime(100_000);
+
+    fn fleet() -> Fleet {
+        let key = ObjectKey::new(ENVIRONMENT, Namespace::default_namespace(), "preview");
+        let each = json!({"branches": "preview/*", "max": 2, "expireAfter": "10s"});
+        let spec = json!({"overlay": "preview", "each": each});
+        Fleet::new(&key, &spec.into(), &Tenancy::default()).unwrap()
+    }
+
+    fn branch(name: &str, age: u64) -> Branch {
+        Branch {
+            name: format!("preview/{name}"),
+            tip: "a".repeat(40).parse().unwrap(),
+            committed: Some(WallTime(NOW.0 - age)),
+        }
+    }
+
+    fn select(listing: Option<&[Branch]>, live: &[(&Instance, bool)]) -> BranchSelection {
+        select_branches(&fleet(), listing, live, &Observed::default(), NOW)
+    }
+
+    fn names(selection: &BranchSelection) -> Vec<&str> {
+        selection.instances.iter().map(|it| &*it.name).collect()
+    }
+
+    fn instance(name: &str) -> Instance {
+        select(Some(&[branch(name, 0)]), &[]).instances.remove(0)
+    }
+
+    fn with_object(namespace: &str, spec: Value) -> BranchSelection {
+        let key = ObjectKey::new("Service", namespace.parse().unwrap(), "db");
+        let object = ObservedObject::assumed(key.clone(), spec.into(), "dev");
+        let observed = Observed::unit(key, object);
+        select_branches(&fleet(), Some(&[branch("a", 0)]), &[], &observed, NOW)
+    }
+
+    #[test]
+    fn existing_instances_precede_new_ones_at_the_limit() {
+        let listing = [branch("a", 0), branch("b", 0), branch("z", 4000)];
+        let selection = select(Some(&listing), &[(&instance("z"), false)]);
+        assert_eq!(names(&selection), ["a", "z"]);
+        assert!(
+            selection.warnings[0]
+                .0
+                .contains("preview/b has no instance")
+        );
+        assert_eq!(selection.wake, Some(WallTime(NOW.0 + 6000)));
+    }
+
+    #[test]
+    fn an_instance_ends_with_its_branch_unless_it_is_suspended_or_the_listing_has_failed() {
+        let (live, expired) = (instance("a"), [branch("a", 10_000)]);
+        for listing in [&expired[..], &[]] {
+            assert!(
+                select(Some(listing), &[(&live, false)])
+                    .instances
+                    .is_empty()
+            );
+            assert_eq!(names(&select(Some(listing), &[(&live, true)])), ["a"]);
+        }
+        assert_eq!(select(None, &[(&live, false)]).instances[0], live);
+    }
+
+    #[test]
+    fn a_branch_takes_neither_the_name_nor_the_namespace_nor_the_secrets_of_another() {
+        let both = select(Some(&[branch("A", 0), branch("a", 0)]), &[]);
+        assert_eq!((both.instances.len(), both.warnings.len()), (1, 1));
+        assert!(with_object("preview/a", json!({})).instances.is_empty());
+        let shared = |spec| {
+            with_object("preview", spec)
+                .instances
+                .remove(0)
+                .shared_secrets
+        };
+        assert_eq!(shared(json!({})).unwrap().as_str(), "preview");
+        assert_eq!(shared(json!({"secretRef": "password"})), None);
+    }
+}

@@ -1,0 +1,151 @@
+//! The schema and validation of an Environment's `each`, `steps`, `namespace` and `vars`.
+
+use kelson_model::declared::{EACH_COMMIT, EACH_NAME, Each, SourceSpec};
+use kelson_model::object::Namespace;
+use serde_json::{Value, json};
+
+use crate::fleet::Pattern;
+use crate::manifest::overlay::{labels_schema, vars_schema};
+
+/// The JSON Schemas of the fields, by name.
+pub(super) fn fleet_fields() -> Value {
+    let text = |about: &str| json!({"description": about, "type": "string", "minLength": 1, "maxLength": 1024});
+    let duration =
+        |about: &str| json!({"description": about, "type": "string", "format": "duration"});
+    json!({
+        "each": {
+            "description": "Makes it a fleet, with one instance of the overlay per file or branch.",
+            "type": "object", "additionalProperties": false,
+            "oneOf": [{"required": ["files"]}, {"required": ["branches"]}],
+            "properties": {
+                "files": text("A path from the repository root with one *, such as customers/*.yaml. A file has `vars` and `labels`, and its stem is $(each.name)."),
+                "branches": text("A branch name with one *, such as preview/*. What * matches is $(each.name)."),
+                "max": {
+                    "description": "For branches: maximum number of instances. Default: 20.",
+                    "type": "integer", "minimum": 1, "maximum": 1000,
+                },
+                "expireAfter": duration("For branches: deletes an instance this long after its last commit. Default: never."),
+            },
+        },
+        "namespace": text("Overrides the namespace of all objects. With `each`, it contains $(each.name), and defaults to NAME/$(each.name)."),
+        "vars": vars_schema("Overrides variables of the overlay. With `each`, they can contain $(each.name) and $(each.commit)."),
+        "steps": {
+            "description": "With `each.files`: the order in which instances get a release. Default: all at once.",
+            "type": "array", "minItems": 1, "maxItems": 16,
+            "items": {
+                "type": "object", "additionalProperties": false,
+                "properties": {
+                    "labels": labels_schema("Selects the remaining instances with all of these labels. Default: all remaining."),
+                    "soak": duration("How long they must stay healthy before the next step begins."),
+                    "atOnce": {
+                        "description": "How many are updated concurrently. Default: all.",
+                        "type": "integer", "minimum": 1, "maximum": 10_000,
+                    },
+                    "maxFailed": {
+                        "description": "How many may fail without stopping the release. Default: 0.",
+                        "type": "integer", "minimum": 0, "maximum": 10_000,
+                    },
+                },
+            },
+        },
+    })
+}
+
+/// An error: a pointer into the specification, a message and a hint.
+type Violation = (String, String, String);
+
+fn violation(at: &str, message: &str, hint: &str) -> Violation {
+    (at.to_owned(), message.to_owned(), hint.to_owned())
+}
+
+/// Validates the fields beyond their schema.
+pub(super) fn fleet_errors(spec: &SourceSpec) -> Vec<Violation> {
+    let mut errors = Vec::from_iter(namespace_error(spec));
+    for (name, value) in &spec.vars {
+        let text = value.as_str().unwrap_or_default().replace("$$", "");
+        let (text, hint) = match spec.each {
+            Some(_) => (
+                text.replace(EACH_NAME, "").replace(EACH_COMMIT, ""),
+                "only $(each.name) and $(each.commit) can be used here",
+            ),
+            None => (text, "use a literal value, or add `each`"),
+        };
+        if text.contains("$(each.") || text.contains("$(vars.") {
+            let message = format!("vars.{name} has a reference that cannot be resolved");
+            errors.push(violation(&format!("/vars/{name}"), &message, hint));
+        }
+    }
+    let each = spec.each.as_ref();
+    errors.extend(each.into_iter().flat_map(|it| each_errors(it, spec)));
+    if !spec.steps.is_empty() && each.is_none_or(|it| it.files.is_none()) {
+        let hint = "add `each: {files: …}`, or remove it";
+        errors.push(violation("/steps", "`steps` needs `each.files`", hint));
+    }
+    let all = spec.steps.iter().position(|it| it.labels.is_empty());
+    if let Some(next) = all.map(|it| it + 1).filter(|it| *it < spec.steps.len()) {
+        let message = "no instance is left for this step";
+        let hint = "a step without `labels` takes all remaining instances, so put it last";
+        errors.push(violation(&format!("/steps/{next}"), message, hint));
+    }
+    errors
+}
+
+fn each_errors(each: &Each, spec: &SourceSpec) -> Vec<Violation> {
+    let mut errors = Vec::new();
+    for (field, pattern, example) in [
+        ("files", &each.files, "customers/*.yaml"),
+        ("branches", &each.branches, "preview/*"),
+    ] {
+        if let Some(Err(why)) = pattern.as_deref().map(Pattern::parse) {
+            let (at, hint) = (format!("/each/{field}"), format!("write it like {example}"));
+            errors.push((at, format!("each.{field} {why}"), hint));
+        }
+    }
+    let branch_fields = [
+        ("max", each.max.is_some()),
+        ("expireAfter", each.expire_after.is_some()),
+    ];
+    for (field, is_set) in branch_fields {
+        if is_set && each.files.is_some() {
+            let message = format!("each.{field} applies only to branches");
+            errors.push(violation(&format!("/each/{field}"), &message, "remove it"));
+        }
+    }
+    if each.branches.is_some() && spec.after.is_some() {
+        let message = "a branch is not promoted from another environment";
+        errors.push(violation("/after", message, "remove `after`"));
+    }
+    errors
+}
+
+fn namespace_error(spec: &SourceSpec) -> Option<Violation> {
+    let written = spec.namespace.as_ref()?;
+    let (message, hint) = match &spec.each {
+        None if written.parse::<Namespace>().is_ok() => return None,
+        None => (
+            "this is not a valid namespace",
+            "write names of a-z, 0-9 and - with / between them; $(each.name) needs `each`",
+        ),
+        Some(_) if !written.contains(EACH_NAME) => (
+            "all instances would share this namespace",
+            "include $(each.name), as in customers/$(each.name)",
+        ),
+        Some(_)
+            if written
+                .replace(EACH_NAME, "a")
+                .parse::<Namespace>()
+                .is_err() =>
+        {
+            (
+                "this is not a valid namespace",
+                "write names of a-z, 0-9 and - with / between them, and no reference but $(each.name)",
+            )
+        }
+        Some(each) if each.branches.is_some() && written.starts_with(EACH_NAME) => (
+            "the name of a branch could select any top-level namespace",
+            "begin with a fixed part, as in previews/$(each.name)",
+        ),
+        Some(_) => return None,
+    };
+    Some(violation("/namespace", message, hint))
+}
