@@ -12,7 +12,7 @@ use std::sync::Arc;
 use kelson_model::id::Revision;
 use kelson_model::object::{ObjectKey, PrunePolicy};
 use kelson_model::source::SourceRecord;
-use kelson_reconciler_core::manifest::{Kinds, LoadedCommit, OVERLAY, decode_lossy};
+use kelson_reconciler_core::manifest::{Kinds, LoadedCommit, OVERLAY, Parameters, decode_lossy};
 use kelson_reconciler_core::observed::Observed;
 use kelson_reconciler_core::plan::{Baseline, Effect, EffectKind, Plan, SkipReason, StepKind};
 
@@ -26,6 +26,7 @@ use crate::source::{GitSource, ManifestSource, SourceError};
 pub(crate) struct Baselines {
     git: Arc<GitSource>,
     overlay: Option<String>,
+    parameters: Parameters,
     compare_options: CompareOptions,
     /// The commits that the last comparison loaded, since a held plan is made repeatedly.
     loaded: BTreeMap<Revision, Arc<LoadedCommit>>,
@@ -110,9 +111,20 @@ impl Baselines {
         Self {
             git,
             overlay,
+            parameters: Parameters::default(),
             compare_options,
             loaded: BTreeMap::new(),
         }
+    }
+
+    /// Sets the parameters of the overlay. Returns whether they have changed.
+    pub(crate) fn set_parameters(&mut self, parameters: &Parameters) -> bool {
+        let is_other = self.parameters != *parameters;
+        if is_other {
+            self.parameters = parameters.clone();
+            self.clear();
+        }
+        is_other
     }
 
     /// Releases the loaded commits.
@@ -162,6 +174,7 @@ impl Comparer<'_> {
             None => {
                 let mut loader = Loader::new(Arc::new(SchemaOnly));
                 loader.select(self.baselines.overlay.clone());
+                loader.set_parameters(self.baselines.parameters.clone());
                 let desired = loader.load(&*self.files(revision), &self.candidate.kinds);
                 Arc::new(if_readable(desired)?.unwrap_or_default().loaded)
             }

@@ -18,6 +18,7 @@
 //!    switches objects, inventory and revision atomically.
 //! 6. [`notify`] reports the outcome.
 //!
+//! `fleet/` replaces step 3 for an Environment with `each`, whose objects are its instances.
 //! `dry_run/` runs steps 3 and 4 for `kelson validate` and `kelson plan`. [`browse`] reads
 //! commits, diffs and plans for the HTTP API.
 
@@ -29,6 +30,7 @@ pub mod client;
 mod config;
 mod credential_store;
 mod dry_run;
+mod fleet;
 mod images;
 mod load;
 mod move_detection;
@@ -55,7 +57,9 @@ pub use dry_run::framework_changes::{Components, PredictedSource, check_source};
 pub use dry_run::images::{Lookup, Resolutions};
 pub use dry_run::namespace_scope::NamespaceScope;
 pub use dry_run::offline::{plan_source, validation};
-pub use dry_run::overlays::{OverlayLookupError, check_tree, extension_warnings, overlay_of};
+pub use dry_run::overlays::{
+    OverlayLookupError, check_tree, environment_options, extension_warnings,
+};
 pub use dry_run::planner::{Draft, PlanOptions, Planner};
 pub use dry_run::report::PlanReport;
 pub use dry_run::source_name::{SourceNameError, resolve_source, resolve_source_in};

@@ -10,7 +10,8 @@ use kelson_model::declared::{self, MAX_SOURCES, Tenancy, declares_source};
 use kelson_model::id::Revision;
 use kelson_model::object::{Health, Namespace, ObjectKey};
 use kelson_model::spec::Spec;
-use kelson_reconciler_core::manifest::{SkippedPath, is_within};
+use kelson_reconciler_core::fleet::Fleet;
+use kelson_reconciler_core::manifest::{Parameters, SkippedPath, is_within};
 use kelson_reconciler_core::observed::ObservedObject;
 use kelson_reconciler_core::plan::{Plan, Reservation, ReservationCause, StepKind, branch};
 
@@ -26,13 +27,16 @@ const MAX_COMPARISONS: usize = 16;
 pub(crate) struct Selection {
     pub(crate) directory: Option<String>,
     pub(crate) overlay: Option<String>,
+    pub(crate) parameters: Parameters,
 }
 
 impl Selection {
     fn for_source(source: &str, rows: &Mirror) -> Self {
+        let spec = rows.declaration(source);
         Self {
             directory: rows.manifest_directory(source),
-            overlay: rows.declaration(source).overlay,
+            parameters: Parameters::of(&spec),
+            overlay: spec.overlay,
         }
     }
 }
@@ -162,12 +166,19 @@ impl Deletions {
                 break;
             };
             for name in source_names(&rows) {
+                if let Some(fleet) = rows.fleet(&name) {
+                    if branch(&name, rows.objects()) == own_branch {
+                        reserved.extend(self.reserve_for_fleet(&fleet, &rows, read));
+                    }
+                    continue;
+                }
                 let Some(permissions) = rows.tenancy(&name) else {
                     continue;
                 };
                 let selection = Selection::for_source(&name, &rows);
                 let is_sibling = branch(&name, rows.objects()) == own_branch;
                 let overlay = selection.overlay.as_ref();
+                let overlay = overlay.filter(|_| selection.parameters.namespace.is_none());
                 let overlay =
                     overlay.filter(|_| is_sibling && selection.directory == own.directory);
                 let keys = self.candidates(&permissions, overlay);
@@ -221,6 +232,36 @@ impl Deletions {
             reserved,
             directories,
         }
+    }
+
+    /// Reserves what the instances of a fleet declare, whether or not they exist yet. Only those in
+    /// the namespaces of the deleted objects are read.
+    fn reserve_for_fleet(
+        &self,
+        fleet: &Fleet,
+        rows: &Mirror,
+        read: &mut Reader<'_>,
+    ) -> Vec<Reservation> {
+        let name = declared::source_name(&fleet.key);
+        let reservations = self.keys.iter().filter_map(|key| {
+            let instance = fleet.instance_in(&key.namespace)?;
+            let source = declared::source_name(&fleet.key_of(&instance.name));
+            if source == self.source {
+                return None;
+            }
+            let (overlay, parameters) = fleet.selection(&instance).ok()?;
+            let selection = Selection {
+                directory: rows.manifest_directory(&name),
+                overlay,
+                parameters,
+            };
+            Some(Reservation {
+                object: key.clone(),
+                cause: read(&selection, rows.limits(&name)).claim(key)?,
+                source,
+            })
+        });
+        reservations.collect()
     }
 
     /// Adds the objects that skipped files declare.
@@ -346,7 +387,7 @@ fn with_declarations(rows: &Mirror, owner: &str, sources: &[(ObjectKey, Spec)]) 
     })
 }
 
-/// The sources that have a status or a declaration.
+/// The sources that have a status or a declaration, except instances.
 fn source_names(rows: &Mirror) -> BTreeSet<String> {
     let mut names: BTreeSet<String> = rows.sources().map(|it| it.name.clone()).collect();
     for kind in [declared::SOURCE, declared::ENVIRONMENT] {
@@ -357,5 +398,6 @@ fn source_names(rows: &Mirror) -> BTreeSet<String> {
                 .map(declared::source_name),
         );
     }
+    names.retain(|it| rows.instance(it).is_none());
     names
 }

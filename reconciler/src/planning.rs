@@ -72,7 +72,11 @@ pub fn plan_revision(
     let closed = closed(&spec.windows, now).filter(|_| !is_pinned);
     let overrides: Vec<Override> = record.active_overrides(now).cloned().collect();
     let others = mirror.sources().filter(|other| other.name != record.name);
-    let others: Vec<&SourceRecord> = others.collect();
+    // An instance without claims or overrides affects no other source's plan.
+    let matters = |it: &&SourceRecord| {
+        !it.kept.is_empty() || !it.overrides.is_empty() || mirror.instance(&it.name).is_none()
+    };
+    let others: Vec<&SourceRecord> = others.filter(matters).collect();
     let terminating: Vec<ObservedObject> = mirror.terminating().cloned().collect();
     let components = components(mirror);
     // Confirmations apply only to the observed revision.

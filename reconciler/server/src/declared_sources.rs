@@ -15,6 +15,7 @@ use kelson_model::id::{Digest, Revision};
 use kelson_model::principal::Principal;
 use kelson_model::request::{AskFetch, Request};
 use kelson_model::secret::SecretName;
+use kelson_model::spec::Spec;
 use kelson_model::time::WallTime;
 use kelson_reconciler::client::{GrpcKernel, KernelPort};
 use kelson_reconciler::notify::{DeliveryHandle, DeliveryLimits, Notifier};
@@ -122,9 +123,11 @@ pub(super) async fn sync_declared_sources(
         hooks: Arc::new(move |source| source_hooks(&member, source, warn)),
     };
     let watching = async {
+        let mut previous: Option<State> = None;
         while states.changed().await.is_ok() {
             let state = states.borrow_and_update().clone();
-            let all = declarations(&state);
+            let is_same = previous.is_some_and(|it| has_same_declarations(&it, &state));
+            let all = (!is_same).then(|| declarations(&state));
             let rows = state
                 .history
                 .iter()
@@ -132,7 +135,7 @@ pub(super) async fn sync_declared_sources(
                 .take_while(|row| row.number > notified);
             let rows: Vec<_> = rows.cloned().chain(overdue.drain(..)).collect();
             let sources = state.sources.clone();
-            drop(state);
+            previous = Some(state);
             let local_recipients = match rows.iter().any(|row| row.source == LOCAL_SOURCE) {
                 true => notifier.recipients_of(LOCAL_SOURCE).await,
                 false => Vec::new(),
@@ -142,7 +145,8 @@ pub(super) async fn sync_declared_sources(
                 notified = notified.max(row.number);
                 // A source that was just removed still gets its last notification.
                 let known = sender.borrow();
-                if let Some(declaration) = all.get(&row.source).or(known.get(&row.source)) {
+                let declaration = all.as_ref().and_then(|it| it.get(&row.source));
+                if let Some(declaration) = declaration.or(known.get(&row.source)) {
                     started.extend(notifier.notify(&declaration.spec.notify, row));
                 } else if row.source == LOCAL_SOURCE {
                     started.extend(notifier.notify(&local_recipients, row));
@@ -153,7 +157,9 @@ pub(super) async fn sync_declared_sources(
                 // The receiver lives as long as this loop.
                 let _ = in_flight.send((notified, started));
             }
-            sender.send_if_modified(|known| std::mem::replace(known, all) != *known);
+            if let Some(all) = all {
+                sender.send_if_modified(|known| std::mem::replace(known, all) != *known);
+            }
             tokio::time::sleep(MIN_INTERVAL).await;
         }
     };
@@ -285,7 +291,7 @@ pub(super) fn declarations(state: &State) -> Declarations {
     let declarations = objects.filter_map(|(key, object)| {
         let name = declared::source_name(key);
         let declaration = Declaration {
-            spec: SourceSpec::from_spec(&object.spec).ok()?,
+            spec: supervised_spec(&object.spec)?,
             owner: object.source.clone().unwrap_or_default(),
             fetch_requested: state
                 .sources
@@ -296,6 +302,33 @@ pub(super) fn declarations(state: &State) -> Declarations {
         Some((name, declaration))
     });
     declarations.collect()
+}
+
+/// A specification without what changes with each release of an instance, whose loop reads that
+/// from its own rows.
+fn supervised_spec(spec: &Spec) -> Option<SourceSpec> {
+    let mut spec = SourceSpec::from_spec(spec).ok()?;
+    if let Some(instance) = &mut spec.instance {
+        (instance.revision, instance.content, instance.rollback) = (None, None, false);
+    }
+    Some(spec)
+}
+
+/// Whether two states have the same [`declarations`]. Only changed specifications are parsed.
+fn has_same_declarations(one: &State, other: &State) -> bool {
+    let is_same_kind = |kind: &str| {
+        let mut others = other.objects_of_kind(kind);
+        let is_same = one.objects_of_kind(kind).all(|(_, one)| {
+            others.next().is_some_and(|(_, other)| {
+                Arc::ptr_eq(one, other)
+                    || (&one.key, &one.source) == (&other.key, &other.source)
+                        && supervised_spec(&one.spec) == supervised_spec(&other.spec)
+            })
+        });
+        is_same && others.next().is_none()
+    };
+    let last_request = |state: &State| state.sources.values().map(|it| it.asked).max();
+    is_same_kind(SOURCE) && is_same_kind(ENVIRONMENT) && last_request(one) == last_request(other)
 }
 
 /// The sources with a webhook that has not been submitted to the kernel yet.

@@ -11,7 +11,7 @@ use kelson_reconciler_core::manifest::{LoadedCommit, LoadedObject};
 
 use super::budget::{Budget, MAX_TEXT_BYTES};
 use super::repository::Repository;
-use crate::load::desired::{DesiredState, LoadOptions, Loader};
+use crate::load::desired::{DesiredState, Loader};
 use crate::load::validator::SchemaOnly;
 use crate::observed::mirror::Mirror;
 use crate::source::SourceError;
@@ -29,12 +29,7 @@ impl Repository {
     ) -> Result<RevisionDiff, SourceError> {
         let current = cluster.load_options(&self.source).unwrap_or_default();
         let mut loader = Loader::new(Arc::new(SchemaOnly));
-        // The cluster's current policies would reject manifests that were valid in their time.
-        loader.set_options(LoadOptions {
-            tenancy: current.tenancy,
-            overlay: current.overlay,
-            ..LoadOptions::default()
-        });
+        loader.set_options(current.for_history());
         let mut load = |commit: &Commit| match loader
             .load(&self.git.at(commit.revision.clone()), cluster.kinds())
         {

@@ -26,7 +26,7 @@ use crate::source::{ManifestLocation, SourceError, open_repository};
 /// Maximum number of objects listed in a warning.
 const MAX_LISTED: usize = 5;
 
-/// Maximum number of other sources in one plan. A cluster cannot have more.
+/// Maximum number of other sources in one plan.
 const MAX_RELATED: usize = 64;
 
 /// The planned source, as the planned files declare it.
@@ -87,6 +87,9 @@ impl Planner<'_> {
         let added = declarations(&draft.desired.loaded).map(|it| declared::source_name(&it.key));
         let is_new = |it: &String| self.live.source(it).is_none() && self.scope.is_none();
         names.extend(added.filter(|it| is_new(it) && rows.repository(it) == repository));
+        // The plan of a fleet lists all of its instances that change.
+        let mut names = Vec::from_iter(names);
+        names.sort_by_key(|it| self.live.instance(it).is_some());
         let located = names.into_iter().take(MAX_RELATED).map(|name| {
             let mut location = self.location.clone();
             let is_elsewhere = rows.repository(&name) != repository;

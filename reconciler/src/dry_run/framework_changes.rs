@@ -126,6 +126,11 @@ impl<'a> SourceChecker<'a> {
         }
     }
 
+    /// Sets the options of later checks, apart from their overlay.
+    pub(crate) fn set_options(&mut self, options: LoadOptions) {
+        self.loader.set_options(options);
+    }
+
     /// Checks the plain manifests or an overlay, and also returns the resulting frameworks. With
     /// `prunes_frameworks`, those without a manifest are removed.
     pub(crate) fn check(

@@ -23,6 +23,7 @@ use super::source_name::{SourceNameError, resolve_source};
 use crate::baseline::{Baselines, Candidate};
 use crate::dry_run::framework_changes::PredictedSource;
 use crate::dry_run::offline::plan_reserving;
+use crate::fleet::assignment::predicted;
 use crate::load::desired::{DesiredState, LoadOptions};
 use crate::move_detection::{Deletions, Inventory, Selection};
 use crate::observed::mirror::Mirror;
@@ -140,7 +141,8 @@ impl Planner<'_> {
         let mirror = declared.as_ref().map_or(self.live, |it| &it.rows).clone();
         let mut reading = mirror.load_options(&record.name).unwrap_or_default();
         reading.overlay = self.location.overlay.clone().or(reading.overlay);
-        let overlay = reading.overlay.clone();
+        let (overlay, parameters) = (reading.overlay.clone(), reading.parameters.clone());
+        let is_fleet = reading.fleet.is_some();
         let is_plain = overlay.is_none();
         if let Some(scope) = self.scope {
             if options.is_saved {
@@ -157,6 +159,9 @@ impl Planner<'_> {
         let files = files.map_or_else(|| location.open_with(mirror.limits(&record.name)), Ok)?;
         let PredictedSource { mut desired, kinds } =
             self.checker.check(files.as_ref(), &mirror, reading)?;
+        if is_fleet {
+            desired = predicted(&desired, &record.name, &mirror);
+        }
         let mut unresolved = pin(&mut desired, &mirror, &kinds, options.images);
         unresolved.retain(|(of, _)| self.scope.is_none_or(|it| it.namespace() == of));
         let rewritten = is_rewritten(&location, &desired, &record);
@@ -179,8 +184,10 @@ impl Planner<'_> {
         let candidate = Candidate::new(&plan, manifests, &record, mirror.objects(), &kinds);
         let limits = mirror.limits(&record.name);
         let git = || open_within(&location.repo, location.path.as_deref(), limits).ok();
-        let baseline = candidate.and_then(|it| {
-            Some(Baselines::new(Arc::new(git()?), overlay, self.compare_options).compare(&it))
+        let baseline = candidate.filter(|_| !is_fleet).and_then(|it| {
+            let mut baselines = Baselines::new(Arc::new(git()?), overlay, self.compare_options);
+            baselines.set_parameters(&parameters);
+            Some(baselines.compare(&it))
         });
         let baseline = baseline
             .transpose()?
@@ -263,7 +270,9 @@ fn select_source(
         (Some(requested), _) => resolve_source(Some(requested), names)?,
         (None, Some(_)) => resolve_source(
             None,
-            names.filter(|it| mirror.declaration(it).overlay == *overlay),
+            names.filter(|it| {
+                mirror.instance(it).is_none() && mirror.declaration(it).overlay == *overlay
+            }),
         )?,
         (None, None) => {
             let here = open_repository(&location.repo, None).ok();
@@ -311,7 +320,11 @@ fn with_claims(
             .as_ref()
             .is_some_and(|at| git.commit(at).is_ok());
         let tracks_branch = it.branch == record.branch && it.pin(planner.now).is_none();
-        it.name != record.name && is_here && tracks_branch
+        let may_claim = mirror.instance(&it.name).is_none_or(|row| {
+            let mut namespaces = removed.iter().map(|key| key.namespace.as_str());
+            namespaces.any(|namespace| namespace == row.namespace)
+        });
+        it.name != record.name && is_here && tracks_branch && may_claim
     };
     let claims_of = |name: &str| {
         let mut theirs = location.clone();
@@ -359,6 +372,7 @@ fn reservations(
         }
         let reading = LoadOptions {
             overlay: selection.overlay.clone(),
+            parameters: selection.parameters.clone(),
             ..LoadOptions::default()
         };
         let files = theirs.open_with(limits).ok();

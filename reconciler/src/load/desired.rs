@@ -12,16 +12,18 @@ use kelson_model::secret::KeyView;
 use kelson_model::source::Fault;
 use kelson_model::spec::Spec;
 use kelson_model::task_security::TaskSecurity;
+use kelson_reconciler_core::fleet::Fleet;
 use kelson_reconciler_core::manifest::{
-    Checker, FileCache, FileOutcome, Kinds, Layout, LiveRoutes, LoadedCommit, ManifestFile,
-    OverlaySelector, Policies, UnreadableFile, check_backups, check_clusters, check_declarations,
-    check_frameworks, check_host_access, check_namespaces, check_permissions, check_pools,
-    check_priorities, check_release, check_routes, check_security, check_volumes, decode_lossy,
-    diagnostic_at, resolve, sort_and_truncate,
+    Bindings, Checker, FileCache, FileOutcome, Kinds, Layout, LiveRoutes, LoadedCommit,
+    ManifestFile, OverlaySelector, Parameters, Policies, UnreadableFile, check_backups,
+    check_clusters, check_declarations, check_frameworks, check_host_access, check_namespaces,
+    check_permissions, check_pools, check_priorities, check_release, check_routes, check_security,
+    check_volumes, decode_lossy, diagnostic_at, resolve, sort_and_truncate,
 };
 
 use super::bases::Bases;
 use super::framework_validation::FrameworkValidation;
+use super::instances::{InstanceLoader, read_instance_file};
 use super::links::read_links;
 use super::parallel::parallel_map;
 use super::referenced_files::ReferenceReader;
@@ -57,6 +59,10 @@ pub struct LoadOptions {
     pub tenancy: Tenancy,
     /// The overlay to deploy, or `None` for the plain objects.
     pub overlay: Option<String>,
+    /// What its Environment gives to that overlay.
+    pub parameters: Parameters,
+    /// Set for a fleet, whose objects are its instances.
+    pub fleet: Option<Fleet>,
     /// The active policies of other sources.
     pub policies: Vec<(ObjectKey, Spec)>,
     /// The source's own active policies.
@@ -65,6 +71,20 @@ pub struct LoadOptions {
     pub security: Option<Vec<(Namespace, TaskSecurity)>>,
     /// The Routes in the cluster, whose hosts are taken.
     pub routes: LiveRoutes,
+}
+
+impl LoadOptions {
+    /// The options for an earlier commit. The cluster's current policies would reject manifests
+    /// that were valid in their time.
+    pub(crate) fn for_history(self) -> Self {
+        Self {
+            tenancy: self.tenancy,
+            overlay: self.overlay,
+            parameters: self.parameters,
+            fleet: self.fleet,
+            ..Self::default()
+        }
+    }
 }
 
 /// Everything that can affect the result of any file, besides the file itself and the kinds.
@@ -112,6 +132,9 @@ pub struct Loader {
     global_inputs: GlobalInputs,
     tenancy: Tenancy,
     overlays: OverlaySelector,
+    parameters: Parameters,
+    /// Set for a fleet. It then does all the work.
+    instances: Option<Box<InstanceLoader>>,
     validation: FrameworkValidation,
     policies: Policies,
     security: Option<Vec<(Namespace, TaskSecurity)>>,
@@ -132,6 +155,8 @@ impl Loader {
             global_inputs: GlobalInputs::default(),
             tenancy: Tenancy::default(),
             overlays: OverlaySelector::default(),
+            parameters: Parameters::default(),
+            instances: None,
             validation: FrameworkValidation::new(validator),
             policies: Policies::default(),
             security: None,
@@ -144,6 +169,12 @@ impl Loader {
 
     /// Sets the options for later loads.
     pub fn set_options(&mut self, options: LoadOptions) {
+        let known = self.instances.take().filter(|it| {
+            options.fleet.as_ref() == Some(&it.fleet) && options.tenancy == it.tenancy
+        });
+        let new = |fleet| Box::new(InstanceLoader::new(fleet, options.tenancy.clone()));
+        self.instances = known.or_else(|| options.fleet.clone().map(new));
+        self.parameters = options.parameters;
         self.tenancy = options.tenancy;
         self.security = options.security;
         self.routes = options.routes;
@@ -155,6 +186,11 @@ impl Loader {
     /// Selects the overlay for later loads, or the plain objects with `None`.
     pub fn select(&mut self, overlay: Option<String>) {
         self.overlays.select(overlay);
+    }
+
+    /// Sets the parameters of the selected overlay.
+    pub fn set_parameters(&mut self, parameters: Parameters) {
+        self.parameters = parameters;
     }
 
     /// Sets the active policies of other sources, which later loads must satisfy.
@@ -205,6 +241,12 @@ impl Loader {
         self.validation.invalidate(|kind, _| kinds.contains(kind));
     }
 
+    /// Discards all framework validation results.
+    pub(crate) fn invalidate_validation(&mut self) {
+        self.validation.invalidate(|_, _| true);
+        self.file_cache.invalidate_all();
+    }
+
     /// Discards the validation results of these components, including those from before they could
     /// be run.
     pub(crate) fn invalidate_components(&mut self, components: &BTreeSet<Digest>) {
@@ -221,7 +263,25 @@ impl Loader {
         source: &dyn ManifestSource,
         kinds: &Kinds,
     ) -> Result<DesiredState, SourceError> {
+        if let Some(instances) = &mut self.instances {
+            return instances.load(source, kinds);
+        }
         let listing = source.files()?;
+        match self.bindings(source)? {
+            Ok(bindings) => {
+                if self.overlays.bind(bindings) {
+                    self.file_cache.invalidate_all();
+                }
+            }
+            Err(faults) => {
+                let mut desired = DesiredState {
+                    revision: source.revision(),
+                    ..DesiredState::default()
+                };
+                desired.loaded.reject(faults);
+                return Ok(desired);
+            }
+        }
         self.invalidate_changed(source, &listing);
         self.validation.set_kinds(kinds);
         let mut checked = self.check(source, &listing, kinds)?;
@@ -251,6 +311,20 @@ impl Loader {
             components: Vec::new(),
             warnings: checked.warnings,
         })
+    }
+
+    /// The values of the parameters in a commit, if there are any, or their errors.
+    fn bindings(
+        &self,
+        source: &dyn ManifestSource,
+    ) -> Result<Result<Option<Bindings>, Vec<Fault>>, SourceError> {
+        if self.parameters == Parameters::default() {
+            return Ok(Ok(None));
+        }
+        let file = self.parameters.file.as_deref();
+        let file = file.map(|it| read_instance_file(source, it)).transpose()?;
+        let bind = |file| Bindings::new(&self.parameters, source.revision(), file);
+        Ok(file.transpose().and_then(bind).map(Some))
     }
 
     /// Moves changed manifests, and those that reference a changed file, to the working set.

@@ -1,5 +1,7 @@
 //! A local copy of the kernel's rows, limited to what planning and drift detection read.
 
+mod instances;
+
 use std::collections::BTreeSet;
 use std::sync::{Arc, OnceLock};
 
@@ -19,10 +21,12 @@ use kelson_model::spec::Spec;
 use kelson_model::task::is_manually_stopped;
 use kelson_model::time::WallTime;
 use kelson_model::view::FrameworkRow;
-use kelson_reconciler_core::manifest::{Kinds, LiveRoutes, security_rules};
+use kelson_reconciler_core::manifest::{Kinds, LiveRoutes, Parameters, security_rules};
 use kelson_reconciler_core::observed::{Observed, ObservedObject, ObservedTask};
 use kelson_reconciler_core::plan::is_owned_by;
 
+use self::instances::InstanceIndex;
+pub(crate) use self::instances::{InstanceRow, Wakeups};
 use super::rows::{self, RowError};
 use crate::client::{Batch, Row, RowKind};
 use crate::load::desired::LoadOptions;
@@ -120,6 +124,7 @@ pub struct Mirror {
     /// The frameworks' kinds, compiled on first use.
     kinds: Arc<OnceLock<Arc<Kinds>>>,
     ledger: Arc<Vec<DriftItem>>,
+    instances: InstanceIndex,
 }
 
 impl Mirror {
@@ -140,6 +145,7 @@ impl Mirror {
             }
         }
         self.index = batch.index;
+        self.instances.wakeups.all |= batch.is_current && !self.has_synced;
         self.is_current = batch.is_current;
         self.has_synced |= batch.is_current;
         if batch.is_current {
@@ -207,6 +213,7 @@ impl Mirror {
                         }
                 });
                 replace(&mut self.sources, row.key.clone(), record);
+                self.index_source(&row.key, is_changed);
                 Ok(Changes {
                     objects: is_changed,
                     ..Changes::default()
@@ -219,6 +226,7 @@ impl Mirror {
                 if is_changed {
                     replace(&mut self.frameworks, row.key.clone(), framework);
                     self.kinds = Arc::default();
+                    self.instances.wakeups.all = true;
                 }
                 Ok(Changes {
                     frameworks: is_changed,
@@ -231,6 +239,7 @@ impl Mirror {
                     .transpose()?
                     .unwrap_or_default();
                 let is_changed = *self.ledger != ledger;
+                self.wake_for_drift(&ledger);
                 self.ledger = Arc::new(ledger);
                 Ok(Changes {
                     drift: is_changed,
@@ -250,6 +259,17 @@ impl Mirror {
     }
 
     fn put_object(&mut self, row: &str, object: Option<(ObservedObject, bool)>) -> Changes {
+        let key = object.as_ref().map(|it| &it.0.key);
+        let key = key.or_else(|| self.object_keys.get(row)).cloned();
+        let former = key.as_ref().and_then(|it| self.owner_of(it));
+        let changes = self.store_object(row, object);
+        if let Some(key) = key {
+            self.index_object(&key, former.as_deref(), changes);
+        }
+        changes
+    }
+
+    fn store_object(&mut self, row: &str, object: Option<(ObservedObject, bool)>) -> Changes {
         let key = match &object {
             Some((object, _)) => self.object_keys.insert(row.to_owned(), object.key.clone()),
             None => self.object_keys.remove(row),
@@ -325,6 +345,9 @@ impl Mirror {
             let known = known.map(|before| before.ended_at);
             let known = known.or_else(|| self.known_end_times.remove(&task.id));
             task.ended_at = known.unwrap_or(now);
+        }
+        if is_changed {
+            self.wake_owner(&task.workload);
         }
         self.tasks.insert(task.id, task);
         Ok(Changes {
@@ -410,8 +433,15 @@ impl Mirror {
         declared::effective_spec(source, |key| self.find(key)).unwrap_or_default()
     }
 
-    /// The source whose repository an Environment reads.
+    /// The source whose repository an Environment reads, or an instance's fleet if that has a
+    /// suspension.
     pub(crate) fn parent(&self, source: &str) -> Option<&SourceRecord> {
+        let fleet = self
+            .instance(source)
+            .and_then(|it| self.sources.get(&it.fleet));
+        if instances::suspension(fleet).is_some() {
+            return fleet.map(Arc::as_ref);
+        }
         self.source(&declared::parent_of(source, |key| self.find(key))?)
     }
 
@@ -505,9 +535,12 @@ impl Mirror {
             .take_while(|it| it.key.kind == NAMESPACE)
             .filter(|it| !is_owned_by(it, source) && it.spec.text().contains("\"security\""))
             .filter_map(|it| security_rules(&it.key, &it.spec));
+        let spec = self.declaration(source);
         Some(LoadOptions {
             tenancy,
-            overlay: self.declaration(source).overlay,
+            parameters: Parameters::of(&spec),
+            fleet: spec.each.and_then(|_| self.fleet(source)),
+            overlay: spec.overlay,
             policies: select(false),
             own_policies: select(true),
             security: Some(security.collect()),

@@ -18,7 +18,7 @@ use kelson_model::release::CommitRef;
 use kelson_reconciler_core::manifest::{Kinds, LoadedCommit};
 use kelson_reconciler_core::plan::{Plan, StepKind};
 
-use crate::load::desired::{LoadOptions, Loader};
+use crate::load::desired::Loader;
 use crate::load::validator::SchemaOnly;
 use crate::observed::mirror::Mirror;
 use crate::source::{FileCommit, FileHistory, GitSource, SourceError};
@@ -58,6 +58,11 @@ pub(crate) async fn blame(
     mirror: &Mirror,
 ) -> Result<Blame, PassError> {
     let applied = mirror.source(source).and_then(|it| it.applied.as_ref());
+    // An instance is created by one commit, and no manifest has a fleet's objects.
+    let instance = mirror.instance(source).map(|it| &it.instance);
+    if instance.is_some() && applied.is_none() || mirror.fleet(source).is_some() {
+        return Ok(Blame::default());
+    }
     let steps = plan.steps.iter().filter(|it| {
         let kinds = [StepKind::Create, StepKind::Update, StepKind::Delete];
         kinds.contains(&it.kind) && it.held.is_none() && !it.is_drift && !it.is_run()
@@ -72,6 +77,7 @@ pub(crate) async fn blame(
             files.extend(object.overlays().map(str::to_owned));
             files.extend(object.file_refs.iter().flat_map(|it| it.paths.clone()));
         }
+        files.extend(instance.and_then(|it| it.file()).map(str::to_owned));
         // A new object of a later wave was added before the revision was applied.
         let before = live.and_then(|it| it.revision.as_ref());
         let before = before.or(applied.filter(|it| *it != revision)).cloned();
@@ -86,12 +92,7 @@ pub(crate) async fn blame(
     let (git, revision, kinds) = (Arc::clone(git), revision.clone(), mirror.kinds().clone());
     let search = move || {
         let mut loader = Loader::new(Arc::new(SchemaOnly));
-        // The cluster's current policies would reject manifests that were valid in their time.
-        loader.set_options(LoadOptions {
-            tenancy: options.tenancy,
-            overlay: options.overlay,
-            ..LoadOptions::default()
-        });
+        loader.set_options(options.for_history());
         let renderer = Renderer {
             git: &git,
             kinds: &kinds,

@@ -48,6 +48,8 @@ pub(crate) struct HealthReporter {
     /// The objects that are only kept for another source. Their health must not block the
     /// promotion that they wait for.
     transferring: BTreeSet<ObjectKey>,
+    /// For a fleet of files: its least healthy instance, unless all are healthy.
+    pub(crate) instances: Option<(Health, ObjectKey)>,
     not_before: WallTime,
 }
 
@@ -93,7 +95,13 @@ impl HealthReporter {
         }
         let progress = self.progress.as_ref().map(|(_, progress)| *progress);
         let worst = mirror.least_healthy(source, &self.transferring);
+        let instances = self.instances.as_ref();
+        let failed_instance = instances.filter(|it| it.0 == Health::Degraded);
         let (health, message) = match (progress, worst) {
+            _ if failed_instance.is_some() => {
+                let message = failed_instance.map(|it| format!("{} is Degraded", it.1));
+                (Health::Degraded, message.unwrap_or_default())
+            }
             (_, Some(worst)) if worst.health == Health::Degraded => {
                 // The choice of a rollback target relies on the key at the start.
                 let what = if worst.quarantined {
@@ -104,7 +112,7 @@ impl HealthReporter {
                 (Health::Degraded, format!("{} {what}", worst.key))
             }
             (Some(Progress::Invalid), _) => (Health::Degraded, "it has errors".to_owned()),
-            (Some(Progress::Released), None) => {
+            (Some(Progress::Released), None) if instances.is_none() => {
                 match soak_blocker(record, applied, mirror, branch, now).await? {
                     Some(why) => (
                         Health::Suspended,
@@ -129,7 +137,7 @@ impl HealthReporter {
             revision: applied.clone(),
             health,
             message,
-            object: failed.map(|it| it.key.clone()),
+            object: (failed.map(|it| &it.key).or(failed_instance.map(|it| &it.1))).cloned(),
         };
         if submitter
             .change(Request::RecordFate(revision_health))

@@ -12,6 +12,7 @@ use kelson_reconciler_core::manifest::{LoadedCommit, Selector};
 use super::target_revision::Upstream;
 use crate::config::{HasApplied, ReconcilerHooks};
 use crate::load::desired::{DesiredState, LoadOptions, Loader};
+use crate::load::pool::LoaderPool;
 use crate::load::validator::Validator;
 use crate::observed::mirror::{Frameworks, Mirror};
 use crate::planning::Lineage;
@@ -27,6 +28,8 @@ pub(crate) struct RevisionStore {
     validator: Arc<dyn Validator>,
     has_applied: HasApplied,
     loader: Option<Loader>,
+    /// For an instance: the loaders that it uses instead.
+    pub(crate) pool: Option<Arc<LoaderPool>>,
     /// The frameworks that the cached revisions were loaded with.
     frameworks: Frameworks,
     desired: Option<Arc<DesiredState>>,
@@ -54,6 +57,7 @@ impl RevisionStore {
             validator: Arc::clone(&hooks.validator),
             has_applied: Arc::clone(&hooks.has_applied),
             loader: None,
+            pool: None,
             frameworks: Frameworks::default(),
             desired: None,
             applied_state: None,
@@ -117,8 +121,10 @@ impl RevisionStore {
         // creation.
         let removed = self.rejected_updates.iter().filter(|key| !exists(key));
         let kinds: BTreeSet<String> = removed.map(|key| key.kind.clone()).collect();
-        if let Some(loader) = self.loader.as_mut().filter(|_| !kinds.is_empty()) {
-            loader.invalidate_kinds(&kinds);
+        if !kinds.is_empty() {
+            if let Some(loader) = &mut self.loader {
+                loader.invalidate_kinds(&kinds);
+            }
             (self.desired, self.rejected_updates) = (None, Vec::new());
         }
         if let Some(desired) = &self.desired
@@ -206,10 +212,11 @@ impl RevisionStore {
         mirror: &Mirror,
     ) -> Result<Result<DesiredState, SourceError>, PassError> {
         let kinds = Arc::clone(mirror.kinds());
-        let mut loader = self
-            .loader
-            .take()
-            .unwrap_or_else(|| Loader::new(Arc::clone(&self.validator)));
+        let (mut loader, _permit) = match (&self.pool, self.loader.take()) {
+            (Some(pool), _) => pool.take(&self.validator).await,
+            (None, Some(loader)) => (loader, None),
+            (None, None) => (Loader::new(Arc::clone(&self.validator)), None),
+        };
         loader.set_options(self.options.clone());
         let files = self.git.at(revision.clone());
         let (loader, loaded) = blocking(move || {
@@ -217,7 +224,10 @@ impl RevisionStore {
             (loader, loaded)
         })
         .await?;
-        self.loader = Some(loader);
+        match &self.pool {
+            Some(pool) => pool.put(loader),
+            None => self.loader = Some(loader),
+        }
         Ok(loaded)
     }
 

@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use kelson_model::code::Code;
-use kelson_model::declared::{self, SourceSpec, Verify, VerifyMode};
+use kelson_model::declared::{self, Instance, SourceSpec, Verify, VerifyMode};
 use kelson_model::id::Revision;
 use kelson_model::object::{Health, Sync};
 use kelson_model::overrides::{Automatic, Order, SetOverride};
@@ -104,6 +104,10 @@ pub(crate) struct TargetSelector {
     pub(crate) skipped_promotion: Option<Fault>,
     /// When the target may change through time alone.
     pub(crate) wake: Option<WallTime>,
+    /// For an instance: what its fleet has assigned, which replaces the tracked branch.
+    pub(crate) instance: Option<Instance>,
+    /// For a fleet: the longest soak of its steps, during which a release makes no progress.
+    pub(crate) step_soak: Millis,
 }
 
 impl TargetSelector {
@@ -120,6 +124,8 @@ impl TargetSelector {
             progress: None,
             skipped_promotion: None,
             wake: None,
+            instance: None,
+            step_soak: Millis(0),
         }
     }
 
@@ -163,6 +169,9 @@ impl TargetSelector {
     /// The label for the source's status. A tag stays until the next one's commit is applied, so
     /// that later passes can distinguish an edited range from one whose highest tag has decreased.
     pub(crate) fn shown_label(&self, record: &SourceRecord) -> String {
+        if let Some(branch) = self.instance.as_ref().and_then(Instance::branch) {
+            return branch.to_owned();
+        }
         let Some(upstream) = &self.upstream else {
             return self.git.branch().to_owned();
         };
@@ -201,7 +210,11 @@ impl TargetSelector {
         if let Some(error) = self.fetch_errors.get(revision) {
             return Err(error.clone());
         }
-        let fetched = remote.ensure(revision).await;
+        // Previews must not displace the retained rollback targets.
+        let fetched = match self.instance.as_ref().and_then(Instance::branch) {
+            Some(_) => remote.fetch_temporarily(revision).await,
+            None => remote.ensure(revision).await,
+        };
         if let Err(error) = &fetched {
             self.fetch_errors.insert(revision.clone(), error.clone());
         }
@@ -267,7 +280,7 @@ impl TargetSelector {
 
     /// The newest commit of the branch, as far as it is known.
     pub(crate) fn tip(&self, tip_state: &TipState) -> Option<Revision> {
-        let upstream = self.upstream.as_ref();
+        let upstream = self.upstream.as_ref().filter(|_| self.instance.is_none());
         let fetched = upstream.and_then(|it| it.fetch_status.borrow().fetched.clone());
         match (fetched, tip_state) {
             // The mirror's tip may have been read before that fetch finished.
@@ -385,10 +398,8 @@ impl TargetSelector {
         let ends = record.active_overrides(now).filter_map(|it| it.until());
         ends.for_each(|until| self.wake_at(until));
         self.record_progress(record, now);
-        let fetched = self
-            .upstream
-            .as_ref()
-            .map(|it| it.fetch_status.borrow().fetched.clone());
+        let upstream = self.upstream.as_ref().filter(|_| self.instance.is_none());
+        let fetched = upstream.map(|it| it.fetch_status.borrow().fetched.clone());
         let tip = self.tip(tip_state);
         if let Some((source, suspension)) = mirror.suspension(record, now) {
             if let Some(until) = suspension.until() {
@@ -438,7 +449,8 @@ impl TargetSelector {
             warning: None,
         };
         let next = record.promoted(now).or(tip.as_ref());
-        if let Some(parent) = mirror.parent(&record.name)
+        if self.instance.is_none()
+            && let Some(parent) = mirror.parent(&record.name)
             && let Some(pin) = parent.pinned(now).filter(|_| record.pinned(now).is_none())
             && let Some(applied) = record.applied.as_ref().filter(|it| Some(*it) != next)
         {
@@ -524,13 +536,8 @@ impl TargetSelector {
         if self.superseded < MAX_SUPERSEDED || record.health() == Health::Degraded {
             return None;
         }
-        let until = WallTime(
-            self.progress
-                .as_ref()?
-                .at
-                .0
-                .saturating_add(self.step_timeout.0),
-        );
+        let timeout = self.step_timeout.0.saturating_add(self.step_soak.0);
+        let until = WallTime(self.progress.as_ref()?.at.0.saturating_add(timeout));
         if until <= now {
             self.superseded = 0;
             self.step_timeout = Millis(

@@ -30,6 +30,8 @@ pub(crate) enum ChangeSignal {
     Refs(watch::Receiver<RefWakeup>),
     /// The fetcher of a mirror, which is its only writer.
     Fetches(watch::Receiver<FetchStatus>),
+    /// None: the source is an instance, whose declaration has its revision.
+    Assigned,
 }
 
 /// Reads the tip and tracks whether it may have moved.
@@ -54,6 +56,7 @@ impl TipWatcher {
         match &mut self.signal {
             ChangeSignal::Refs(signal) => signal.mark_unchanged(),
             ChangeSignal::Fetches(status) => status.mark_unchanged(),
+            ChangeSignal::Assigned => {}
         }
         let git = Arc::clone(&self.git);
         let tip = blocking(move || git.tip()).await?;
@@ -71,6 +74,7 @@ impl TipWatcher {
         let may_have_moved = match &self.signal {
             ChangeSignal::Refs(signal) => signal.has_changed(),
             ChangeSignal::Fetches(status) => status.has_changed(),
+            ChangeSignal::Assigned => Ok(false),
         };
         // A stopped watcher sends no signals, so assume that the tip has moved.
         if self.ignores_tip || !may_have_moved.unwrap_or(true) {

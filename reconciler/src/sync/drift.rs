@@ -126,7 +126,8 @@ impl DriftController {
             source,
             manifests,
             kinds: Some(kinds),
-            observed: mirror.objects(),
+            // An object that is missing here counts as deleted, and any source may heal its items.
+            observed: mirror.all_objects(),
             manually_changed: mirror.manually_changed(),
             tasks: &tasks,
             agents: &[],

@@ -6,20 +6,23 @@ use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
+use super::instance_pool::InstancePool;
 use super::pass::Reconciler;
 use super::retry::PassError;
 use super::uncommitted::UncommittedScanner;
 use crate::client::KernelPort;
 use crate::config::{ReconcilerConfig, ReconcilerHooks};
-use crate::observed::watch::MirrorSubscription;
+use crate::observed::watch::{Interest, MirrorSubscription};
 use crate::revision::target_revision::Upstream;
 use crate::revision::tip::ChangeSignal;
-use crate::source::{RefWatcher, SourceError, WakeupCause};
+use crate::source::{GitSource, RefWatcher, SourceError, WakeupCause};
 
 /// The watch is restarted if it does not show this loop's own write within this time.
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long a pass may take before the watchdog reports it.
 const PASS_TIMEOUT: Duration = Duration::from_secs(120);
+/// The longest pause after a pass of a fleet, which every change of an instance triggers.
+const MAX_FLEET_PAUSE: Duration = Duration::from_millis(250);
 
 /// Syncs the kernel with a branch until `shutdown`.
 ///
@@ -47,27 +50,39 @@ pub async fn run_reconciler(
     shutdown: impl Future<Output = ()> + Send,
 ) -> Result<(), SourceError> {
     let rows = MirrorSubscription::start(Arc::clone(&port));
-    run_loop(config, None, (port, rows), hooks, shutdown).await
+    run_loop(config, None, (port, rows), None, hooks, shutdown).await
 }
 
-/// Runs the loop for a local repository or the mirror of a remote one.
-pub(crate) async fn run_loop(
+/// Opens a repository. The error is `None` if the runtime is shutting down.
+async fn open(config: &ReconcilerConfig) -> Result<Arc<GitSource>, Option<SourceError>> {
+    let config = config.clone();
+    let opened = tokio::task::spawn_blocking(move || config.open()).await;
+    opened.map_err(|_| None)?.map(Arc::new).map_err(Some)
+}
+
+/// Runs the loop for a local repository or the mirror of a remote one. An instance has a `pool`,
+/// gets its revision from its declaration, and ignores what does not concern it while it is idle.
+pub(super) async fn run_loop(
     config: ReconcilerConfig,
     upstream: Option<Upstream>,
     (port, mut rows): (Arc<dyn KernelPort>, MirrorSubscription),
+    pool: Option<&InstancePool>,
     hooks: ReconcilerHooks,
     shutdown: impl Future<Output = ()> + Send,
 ) -> Result<(), SourceError> {
     let mut fetch_status = upstream
         .as_ref()
         .map(|upstream| upstream.fetch_status.clone());
-    let opening = config.clone();
-    let git = match tokio::task::spawn_blocking(move || opening.open()).await {
-        Ok(git) => Arc::new(git?),
-        // The runtime is shutting down.
-        Err(_) => return Ok(()),
+    let opened = match pool {
+        Some(pool) => pool.git.get_or_try_init(|| open(&config)).await.cloned(),
+        None => open(&config).await,
+    };
+    let git = match opened {
+        Ok(git) => git,
+        Err(error) => return error.map_or(Ok(()), Err),
     };
     let (mut refs, signal) = match &fetch_status {
+        _ if pool.is_some() => (None, ChangeSignal::Assigned),
         Some(fetch_status) => (None, ChangeSignal::Fetches(fetch_status.clone())),
         None => {
             let refs = RefWatcher::spawn(git.watch_paths(), config.poll)?;
@@ -82,6 +97,10 @@ pub(crate) async fn run_loop(
         &hooks,
         signal,
     );
+    if let Some(pool) = pool {
+        rows.narrow_to(&config.source);
+        reconciler.share_loaders(Arc::clone(&pool.loaders));
+    }
     let downloads = reconciler.downloads();
     let mut receiver_failures = hooks.receiver_failures.clone();
     let mut timer = tokio::time::interval(config.interval);
@@ -101,9 +120,14 @@ pub(crate) async fn run_loop(
         let wake = left
             .filter(|left| *left <= config.interval)
             .map(|left| Instant::now() + left);
+        let interest = match pool.is_some() && reconciler.is_ready() {
+            true if reconciler.is_idle() => Interest::Own,
+            true => Interest::Common,
+            false => Interest::All,
+        };
         tokio::select! {
             () = &mut shutdown => return Ok(()),
-            mirror = rows.next() => match mirror {
+            mirror = rows.next_of(interest) => match mirror {
                 Some(mirror) => is_due |= reconciler.update_mirror(mirror),
                 None => return Ok(()),
             },
@@ -129,10 +153,17 @@ pub(crate) async fn run_loop(
                 (hooks.on_note)(note);
             },
             _ = timer.tick() => {
+                if pool.is_some() {
+                    if rows.is_closed() {
+                        return Ok(());
+                    }
+                    // This also releases the old rows that an idle instance would retain.
+                    reconciler.update_mirror(rows.latest());
+                }
                 reconciler.tick();
                 is_due = true;
             }
-            () = changed(fetch_status.as_mut()) => {
+            () = changed(fetch_status.as_mut()), if interest != Interest::Own => {
                 reconciler.on_fetch_update();
                 is_due = true;
             }
@@ -166,10 +197,23 @@ pub(crate) async fn run_loop(
         }
         is_due = false;
         (hooks.on_heartbeat)("applies a revision", PASS_TIMEOUT);
+        let started = Instant::now();
+        let pass = async {
+            let _permit = match pool {
+                Some(pool) => pool.admit().await,
+                None => None,
+            };
+            reconciler.pass(port.now()).await
+        };
         let result = tokio::select! {
             () = &mut shutdown => return Ok(()),
-            result = reconciler.pass(port.now()) => result,
+            result = pass => result,
         };
+        // A large fleet leaves half of the time to its instances.
+        let pause = started.elapsed().min(MAX_FLEET_PAUSE);
+        if reconciler.is_fleet() && !pause.is_zero() {
+            not_before = Some(Instant::now() + pause);
+        }
         if let Err(failure) = result {
             is_due = true;
             reconciler.mark_dirty();

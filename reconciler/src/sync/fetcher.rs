@@ -1,6 +1,8 @@
 //! Keeps the mirror of one repository up to date, for all loops that read it.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use kelson_model::declared::Git;
 use kelson_model::id::Revision;
@@ -23,6 +25,17 @@ pub(crate) struct FetchStatus {
     pub(crate) remote: Option<Arc<Remote>>,
     /// The result of the last fetch, once one has finished.
     pub(crate) fetched: Option<Result<Fetched, RemoteError>>,
+    /// The tips of its branches at the last fetch, if a fleet needs them.
+    pub(crate) branches: Option<Result<Arc<BTreeMap<String, Revision>>, RemoteError>>,
+}
+
+/// What the supervisor asks of a fetcher.
+#[derive(Default)]
+pub(crate) struct FetchRequests {
+    /// Starts a fetch.
+    pub(crate) trigger: Notify,
+    /// Whether each fetch also lists the branches.
+    pub(crate) lists_branches: AtomicBool,
 }
 
 /// Fetches at the source's interval, and immediately when triggered. Triggers during a fetch are
@@ -32,7 +45,7 @@ pub(crate) async fn run_fetches(
     directories: RemoteDirectories,
     source: String,
     (git, identity): (Git, Result<AccessIdentity, RemoteError>),
-    trigger: Arc<Notify>,
+    requests: Arc<FetchRequests>,
     status: watch::Sender<FetchStatus>,
     on_fetch: OnFetch,
 ) {
@@ -61,6 +74,12 @@ pub(crate) async fn run_fetches(
             }
             Err(error) => Err(error),
         };
+        let branches = match (&fetched, &known) {
+            _ if !requests.lists_branches.load(Ordering::SeqCst) => None,
+            (Err(error), _) => Some(Err(error.clone())),
+            (Ok(_), Some(remote)) => Some(remote.branches().await.map(Arc::new)),
+            (Ok(_), None) => None,
+        };
         on_end(match &fetched {
             Ok(fetched) => Ok(fetched.revision.clone()),
             Err(error) => Err(format!("{error}; {}", error.hint())),
@@ -74,10 +93,12 @@ pub(crate) async fn run_fetches(
         };
         let fetched = Some(fetched);
         status.send_if_modified(|status| {
-            std::mem::replace(&mut status.fetched, fetched) != status.fetched
+            let is_other = status.fetched != fetched || status.branches != branches;
+            (status.fetched, status.branches) = (fetched, branches);
+            is_other
         });
         tokio::select! {
-            () = trigger.notified() => {}
+            () = requests.trigger.notified() => {}
             () = tokio::time::sleep(next_fetch_delay(git.interval, failures)) => {}
         }
     }

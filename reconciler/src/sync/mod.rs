@@ -4,6 +4,7 @@
 pub(crate) mod drift;
 pub(crate) mod event_loop;
 pub(crate) mod fetcher;
+mod instance_pool;
 pub(crate) mod pass;
 pub(crate) mod retry;
 pub(crate) mod revert_backoff;

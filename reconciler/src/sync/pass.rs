@@ -3,6 +3,7 @@
 mod applying;
 mod baseline;
 mod drift_correction;
+mod fleet;
 mod outlook;
 mod reporting;
 mod rollback;
@@ -10,7 +11,7 @@ mod rollback;
 use std::sync::Arc;
 
 use kelson_model::config::ReceiverFailure;
-use kelson_model::declared::ForcePush;
+use kelson_model::declared::{ForcePush, Instance};
 use kelson_model::id::{Digest, Revision};
 use kelson_model::object::Sync;
 use kelson_model::outlook::Outlook;
@@ -22,6 +23,7 @@ use kelson_reconciler_core::plan::{Comparison, Plan, ReportLine, SkipReason, Ste
 use kelson_reconciler_core::window::closed;
 use tokio::sync::{Notify, watch};
 
+use self::fleet::FleetState;
 use super::drift::DriftController;
 use super::retry::PassError;
 use super::sibling_manifests::SiblingManifests;
@@ -36,6 +38,7 @@ use crate::config::{ReconcilerConfig, ReconcilerHooks};
 use crate::images::downloads::Images;
 use crate::images::tag_watch::TagWatch;
 use crate::load::desired::DesiredState;
+use crate::load::pool::LoaderPool;
 use crate::observed::mirror::Mirror;
 use crate::planning::{Lineage, PlanInputs, plan_revision};
 use crate::revision::authors::Authors;
@@ -67,6 +70,8 @@ pub(crate) struct Reconciler {
     sibling_sources: SiblingSources,
     siblings: SiblingManifests,
     baselines: Baselines,
+    /// Set for an Environment with `each`.
+    fleet: Option<FleetState>,
     revisions: RevisionStore,
     images: Images,
     tags: TagWatch,
@@ -118,6 +123,7 @@ impl Reconciler {
             overlay: config.overlay.clone(),
             selection: None,
             tip: None,
+            fleet: None,
             selector: TargetSelector::new(Arc::clone(&git), upstream),
             health: HealthReporter::default(),
             awaits_health: false,
@@ -142,6 +148,16 @@ impl Reconciler {
             kept: None,
             rewritten: None,
         }
+    }
+
+    /// Makes an instance use the loaders of its fleet.
+    pub(crate) fn share_loaders(&mut self, pool: Arc<LoaderPool>) {
+        self.revisions.pool = Some(pool);
+    }
+
+    /// Whether the source is in sync, so that it waits for nothing but its own changes.
+    pub(crate) fn is_idle(&self) -> bool {
+        self.is_idle
     }
 
     /// Replaces the rows. Returns whether their changes require a pass.
@@ -190,6 +206,7 @@ impl Reconciler {
         if !self.is_idle {
             self.reporter.tick();
             self.selector.tick();
+            self.fleet.iter_mut().for_each(|it| it.branches.retry());
             self.mark_dirty();
         }
     }
@@ -217,7 +234,13 @@ impl Reconciler {
     pub(crate) async fn pass(&mut self, now: WallTime) -> Result<(), PassError> {
         // Read this first, so that the tip is at least as new as that fetch.
         let is_fetched = self.selector.is_fetched();
-        let tip_state = self.tip_watcher.read_tip().await?;
+        let instance = self.mirror.instance(&self.reporter.source);
+        self.selector.instance = instance.map(|it| it.instance.clone());
+        let tip_state = match instance.and_then(|it| it.instance.revision.clone()) {
+            Some(revision) => TipState::Commit(revision),
+            None => self.tip_watcher.read_tip().await?,
+        };
+        self.observe_fleet(now).await?;
         if self.is_dirty || self.settled.as_ref() != Some(&tip_state) {
             // Changes from here on trigger the next pass.
             (self.is_dirty, self.is_idle, self.selector.wake) = (false, false, None);
@@ -245,6 +268,8 @@ impl Reconciler {
         let record = self.mirror.source(&self.reporter.source);
         if let Some(applied) = record.and_then(|it| it.applied.clone())
             && self.selector.upstream.is_some()
+            // Its fleet retains the history, and a branch must not displace rollback targets.
+            && self.selector.instance.is_none()
             && self.kept.as_ref() != Some(&applied)
             && self.selector.has(&applied).await?
         {
@@ -262,6 +287,9 @@ impl Reconciler {
             return Ok(());
         };
         self.revisions.set_frameworks(&self.mirror);
+        if self.baselines.set_parameters(&options.parameters) {
+            self.selection = None;
+        }
         if self.revisions.set_options(options) {
             self.reporter.clear_refusals();
         }
@@ -344,12 +372,13 @@ impl Reconciler {
         let revision = &target.revision;
         self.tip_watcher.ignores_tip = target.overrides_tip;
         let desired = match self.revisions.desired(revision, &self.mirror).await? {
-            Ok(desired) => self.reporter.with_refusals(desired),
+            Ok(desired) => self.with_instances(desired, record, now).await?,
             Err(error) => {
                 let status = self.unreadable(&error, revision, record);
                 return self.hold_revision(status, record, now).await;
             }
         };
+        let desired = self.reporter.with_refusals(desired);
         let desired = self.images.pin(desired, &self.mirror, record).await;
         self.has_transient_error = desired.has_transient_error;
         self.scan_drift(record, now).await?;
@@ -425,6 +454,12 @@ impl Reconciler {
         tip: &Revision,
         record: &SourceRecord,
     ) -> Result<Lineage, PassError> {
+        // A fleet of files has checked the history, and a preview's branch may be rewritten.
+        match self.selector.instance.as_ref().map(|it| it.rollback) {
+            Some(true) => return Ok(Lineage::Rollback),
+            Some(false) => return Ok(Lineage::FastForward),
+            None => {}
+        }
         let label = self.selector.label().unwrap_or_default();
         let is_tag = matches!(&self.selector.upstream, Some(it) if !it.is_branch);
         if let Some(applied) = record.applied.as_ref().filter(|_| is_tag) {
@@ -462,7 +497,11 @@ impl Reconciler {
             omits_new_fields: true,
         };
         let plan = plan_revision(desired, mirror, &mut self.compared, inputs);
-        let plan = self.drift.without_paused(plan);
+        let mut plan = self.drift.without_paused(plan);
+        if self.fleet.is_some() {
+            self.follow_steps(&mut plan, desired, lineage, now);
+            return Ok((plan, false));
+        }
         let earlier = sibling_sources.earlier((revision, &plan), record, mirror, &self.git);
         let earlier = &earlier.await?;
         let request = sibling_sources.request_fetches(
@@ -477,8 +516,11 @@ impl Reconciler {
             return Ok((plan, true));
         }
         let siblings = &mut self.siblings;
-        let reservations = siblings.reservations(&plan, &record.name, desired, mirror);
-        let reservations = &reservations.await?;
+        // No other source reads a preview's branch.
+        let reservations = &match self.selector.instance.as_ref().and_then(Instance::branch) {
+            Some(_) => Vec::new(),
+            None => (siblings.reservations(&plan, &record.name, desired, mirror)).await?,
+        };
         let revision = (&self.git, revision, desired);
         let baseline = baseline::compare(&mut self.baselines, revision, &plan, record, mirror);
         let baseline = baseline.await?;
@@ -518,6 +560,7 @@ impl Reconciler {
         let Some(desired) = self.revisions.applied_state(applied, &self.mirror).await? else {
             return Ok(false);
         };
+        let desired = self.with_instances(desired, record, now).await?;
         let desired = self.reporter.with_refusals(desired);
         let desired = self.images.pin(desired, &self.mirror, record).await;
         let (plan, _) = self

@@ -160,6 +160,7 @@ impl CachingReader {
         };
         let loader = loader.get_or_insert_with(|| Loader::new(Arc::new(SchemaOnly)));
         loader.select(selection.overlay.clone());
+        loader.set_parameters(selection.parameters.clone());
         loader.load(&git.at(revision.clone()), &self.kinds)
     }
 }

@@ -40,7 +40,9 @@ impl SiblingSources {
         mirror: &Mirror,
         git: &Arc<GitSource>,
     ) -> Result<Vec<String>, PassError> {
-        if !plan.all_steps().any(|it| it.kind == StepKind::Delete) {
+        // An instance gets its revision from its fleet, and never by a fetch.
+        let fetches = |source: &str| mirror.instance(source).is_none();
+        if !fetches(&record.name) || !plan.all_steps().any(|it| it.kind == StepKind::Delete) {
             return Ok(Vec::new());
         }
         let known = self.before.take().filter(|(of, _)| of == revision);
@@ -50,7 +52,8 @@ impl SiblingSources {
             .any(|it| matches!(&it.order, Order::Pin(to) | Order::Promote(to) if to == revision));
         let mut before = BTreeMap::new();
         let mut earlier = Vec::new();
-        for other in mirror.sources().filter(|it| it.name != record.name) {
+        let others = mirror.sources();
+        for other in others.filter(|it| it.name != record.name && fetches(&it.name)) {
             let Some(theirs) = other.observed.as_ref().filter(|it| *it != revision) else {
                 continue;
             };

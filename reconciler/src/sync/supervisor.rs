@@ -1,8 +1,9 @@
 //! Supervises one sync loop per declared source and one fetcher per repository.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use futures_util::StreamExt as _;
@@ -15,11 +16,12 @@ use kelson_model::source::{Held, SourceRecord};
 use kelson_model::spec::Spec;
 use kelson_reconciler_core::manifest::fetch_denial;
 use serde_json::json;
-use tokio::sync::{Notify, watch};
+use tokio::sync::watch;
 use tokio::task::JoinHandle;
 
 use super::event_loop::run_loop;
-use super::fetcher::{FetchStatus, OnFetch, run_fetches};
+use super::fetcher::{FetchRequests, FetchStatus, OnFetch, run_fetches};
+use super::instance_pool::InstancePool;
 use crate::apply::source_status::StatusUpdate;
 use crate::client::{KernelPort, RowKind};
 use crate::config::{ReconcilerConfig, ReconcilerHooks};
@@ -56,7 +58,7 @@ pub struct SupervisorContext {
     pub directories: RemoteDirectories,
     /// The repository that the member was started with.
     pub local: Option<ReconcilerConfig>,
-    /// Creates a kernel client. Each loop has its own.
+    /// Creates a kernel client. Each loop has its own, but the instances of a fleet share a few.
     pub port: Arc<dyn Fn() -> Arc<dyn KernelPort> + Send + Sync>,
     /// Creates the hooks for a source's loop.
     pub hooks: Arc<dyn Fn(&str) -> ReconcilerHooks + Send + Sync>,
@@ -87,15 +89,24 @@ impl Drop for AbortOnDrop {
 struct Fetcher {
     git: Git,
     identity: Result<AccessIdentity, RemoteError>,
-    trigger: Arc<Notify>,
+    requests: Arc<FetchRequests>,
     status: watch::Receiver<FetchStatus>,
     task: AbortOnDrop,
 }
 
 struct SyncLoop {
     inputs: (SourceRepository, Option<String>),
+    /// For an instance: its fleet.
+    fleet: Option<String>,
     fetch_requested: Index,
     task: AbortOnDrop,
+}
+
+impl Declaration {
+    /// The fleet of an instance.
+    fn fleet(&self) -> Option<&String> {
+        self.spec.instance.as_ref().map(|_| &self.owner)
+    }
 }
 
 /// Runs the declared sources until the `declarations` channel closes.
@@ -106,7 +117,7 @@ struct SyncLoop {
 /// *Guarantees*: no source waits for another's repository. None is fetched or read beyond its
 /// declarer's current permissions. A loop that cannot start reports why and is retried. Time
 /// without a leader does not count towards a promotion. All loops share one copy of the kernel's
-/// rows and kinds.
+/// rows and kinds, and those of one fleet's instances an [`InstancePool`].
 pub async fn run_sources(
     context: SupervisorContext,
     mut declarations: watch::Receiver<Declarations>,
@@ -114,6 +125,7 @@ pub async fn run_sources(
     pause_soaks(&*(context.port)(), &(context.hooks)("startup")).await;
     let mut fetchers: BTreeMap<String, Fetcher> = BTreeMap::new();
     let mut sync_loops: BTreeMap<String, SyncLoop> = BTreeMap::new();
+    let mut pools: BTreeMap<String, (SourceRepository, Arc<InstancePool>)> = BTreeMap::new();
     let mut swept = None;
     let mut rows: Option<MirrorSubscription> = None;
     loop {
@@ -139,7 +151,12 @@ pub async fn run_sources(
             has_fetcher
                 && !sync_loop.task.0.is_finished()
                 && inputs_of(name, &all).as_ref() == Some(&sync_loop.inputs)
+                && all.get(name).and_then(Declaration::fleet) == sync_loop.fleet.as_ref()
         });
+        pools.retain(|fleet, (repository, _)| {
+            inputs_of(fleet, &all).is_some_and(|it| it.0 == *repository)
+        });
+        let listed = listed_repositories(&all);
         let kept = all
             .keys()
             .filter_map(|name| Some((name.clone(), git_of(name)?.clone())));
@@ -158,8 +175,12 @@ pub async fn run_sources(
             let Some(identity) = identities.get(&name) else {
                 continue;
             };
-            let begin = |name: &String| spawn_fetcher(&context, name, git, identity.clone());
-            fetchers.entry(name).or_insert_with_key(begin);
+            let lists = listed.contains(&name);
+            let begin = |name: &String| spawn_fetcher(&context, name, git, identity.clone(), lists);
+            let requests = &fetchers.entry(name).or_insert_with_key(begin).requests;
+            if !requests.lists_branches.swap(lists, Ordering::SeqCst) && lists {
+                requests.trigger.notify_one();
+            }
         }
         for (name, declaration) in &all {
             let Some(inputs) = inputs_of(name, &all) else {
@@ -172,16 +193,22 @@ pub async fn run_sources(
             let sync_loop = sync_loops.entry(name.clone()).or_insert_with(|| {
                 let status = fetcher.map(|fetcher| fetcher.status.clone());
                 let rows = rows.get_or_insert_with(|| MirrorSubscription::start((context.port)()));
+                let pool = declaration.fleet().map(|fleet| {
+                    let new = || (inputs.0.clone(), Arc::default());
+                    Arc::clone(&pools.entry(fleet.clone()).or_insert_with(new).1)
+                });
                 let running = run_source(
                     context.clone(),
                     name.clone(),
                     inputs.clone(),
                     status,
                     rows.clone(),
+                    pool,
                 );
                 let task = AbortOnDrop(tokio::spawn(running));
                 SyncLoop {
                     inputs,
+                    fleet: declaration.fleet().cloned(),
                     fetch_requested: declaration.fetch_requested,
                     task,
                 }
@@ -190,13 +217,26 @@ pub async fn run_sources(
                 std::mem::replace(&mut sync_loop.fetch_requested, declaration.fetch_requested)
                     != sync_loop.fetch_requested;
             if let Some(fetcher) = fetcher.filter(|_| is_requested) {
-                fetcher.trigger.notify_one();
+                fetcher.requests.trigger.notify_one();
             }
         }
         if let Ok(Err(_)) = tokio::time::timeout(RETRY_INTERVAL, declarations.changed()).await {
             return;
         }
     }
+}
+
+/// The Sources whose branches a fleet follows.
+fn listed_repositories(all: &Declarations) -> BTreeSet<String> {
+    let fleets = all.iter().filter(|(_, it)| {
+        let each = it.spec.each.as_ref();
+        each.is_some_and(|it| it.branches.is_some())
+    });
+    let repositories = fleets.filter_map(|(name, _)| match inputs_of(name, all)?.0 {
+        SourceRepository::Remote(source, ..) => Some(source),
+        SourceRepository::Local | SourceRepository::Unknown(_) => None,
+    });
+    repositories.collect()
 }
 
 /// Pauses the soak of every environment until its loop sees it healthy. Health has gone unobserved
@@ -328,15 +368,19 @@ fn spawn_fetcher(
     name: &str,
     git: Git,
     identity: Result<AccessIdentity, RemoteError>,
+    lists_branches: bool,
 ) -> Fetcher {
     let on_fetch = Arc::clone(&context.on_fetch);
-    let trigger = Arc::new(Notify::new());
+    let requests = Arc::new(FetchRequests {
+        lists_branches: lists_branches.into(),
+        ..FetchRequests::default()
+    });
     let (sender, status) = watch::channel(FetchStatus::default());
     let fetches = run_fetches(
         context.directories.clone(),
         name.to_owned(),
         (git.clone(), identity.clone()),
-        Arc::clone(&trigger),
+        Arc::clone(&requests),
         sender,
         on_fetch,
     );
@@ -344,7 +388,7 @@ fn spawn_fetcher(
     Fetcher {
         git,
         identity,
-        trigger,
+        requests,
         status,
         task,
     }
@@ -377,8 +421,13 @@ async fn run_source(
     (repository, overlay): (SourceRepository, Option<String>),
     status: Option<watch::Receiver<FetchStatus>>,
     mut rows: MirrorSubscription,
+    pool: Option<Arc<InstancePool>>,
 ) {
-    let (port, hooks) = ((context.port)(), (context.hooks)(&source));
+    let port = match &pool {
+        Some(pool) => pool.port(&*context.port),
+        None => (context.port)(),
+    };
+    let hooks = (context.hooks)(&source);
     let missing = |message: String| held(HoldReason::RepositoryMissing, message);
     loop {
         (hooks.on_heartbeat)("waits for its repository", RETRY_INTERVAL * 60);
@@ -392,7 +441,16 @@ async fn run_source(
                 };
                 let never = std::future::pending();
                 let kernel = (Arc::clone(&port), rows.clone());
-                match run_loop(config, upstream, kernel, hooks.clone(), never).await {
+                match run_loop(
+                    config,
+                    upstream,
+                    kernel,
+                    pool.as_deref(),
+                    hooks.clone(),
+                    never,
+                )
+                .await
+                {
                     Ok(()) => return,
                     Err(error) => missing(error.to_string()),
                 }

@@ -41,7 +41,7 @@ impl Leader {
         let remote = Arc::new(Remote::open(&home, "dev", &git).await.unwrap());
         let (news, heard) = watch::channel(FetchStatus {
             remote: Some(Arc::clone(&remote)),
-            fetched: None,
+            ..FetchStatus::default()
         });
         let upstream = Upstream {
             fetch_status: heard.clone(),

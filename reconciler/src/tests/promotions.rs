@@ -49,7 +49,7 @@ impl Leader {
         let remote = Arc::new(Remote::open(&home, "Source/shop", &git).await.unwrap());
         let (news, heard) = watch::channel(FetchStatus {
             remote: Some(Arc::clone(&remote)),
-            fetched: None,
+            ..FetchStatus::default()
         });
         let upstream = Upstream {
             fetch_status: heard,

@@ -4,6 +4,7 @@
 mod cel;
 mod deploying;
 mod directories;
+mod fleets;
 mod foreign;
 mod hostile;
 mod policies;

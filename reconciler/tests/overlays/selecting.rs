@@ -7,7 +7,9 @@ use std::sync::Arc;
 
 use kelson_model::code::Code;
 use kelson_model::report::Validation;
-use kelson_reconciler::{Components, OverlayLookupError, check_source, check_tree, overlay_of};
+use kelson_reconciler::{
+    Components, OverlayLookupError, check_source, check_tree, environment_options,
+};
 
 use crate::policies::policy;
 use crate::support::*;
@@ -156,19 +158,16 @@ fn the_example_is_valid_in_each_environment_until_it_breaks_its_policy() {
 
     let plain = repo.load(None).loaded;
     assert_eq!(
-        overlay_of(&plain, "x"),
+        environment_options(&repo.tree(), &plain, "x").unwrap(),
         Err(OverlayLookupError::Unknown("x".into()))
     );
-    let name = overlay_of(&plain, "prod").unwrap();
+    let options = environment_options(&repo.tree(), &plain, "prod").unwrap();
     let prod = check_source(
         &repo.tree(),
         frameworks(),
         Default::default(),
         &sandbox,
-        kelson_reconciler::LoadOptions {
-            overlay: name,
-            ..Default::default()
-        },
+        options.unwrap().remove(0),
     );
     assert_eq!(manifest(&prod.unwrap().desired)["spec"]["instances"], 3);
 

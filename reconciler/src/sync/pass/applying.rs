@@ -114,7 +114,9 @@ impl Reconciler {
                 }
             }
             Ok(()) if previous != Some(revision) => {
-                if self.is_releasing.replace(plan.waits_for_others()) == Some(true) {
+                // A commit that restarts no step of a fleet leaves its release as it was.
+                let restarts = !self.is_fleet() || !plan.is_empty();
+                if self.is_releasing.replace(plan.waits_for_others()) == Some(true) && restarts {
                     self.selector.record_superseded();
                 }
                 self.has_failure_hook = plan.stands_by;

@@ -1,0 +1,169 @@
+//! Lists the branches of a fleet, and turns them into its desired objects.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use kelson_model::code::Code;
+use kelson_model::id::Revision;
+use kelson_model::object::Origin;
+use kelson_model::source::Fault;
+use kelson_model::time::WallTime;
+use kelson_reconciler_core::fleet::{Branch, Fleet, select_branches};
+use kelson_reconciler_core::manifest::LoadedObject;
+
+use crate::load::desired::DesiredState;
+use crate::observed::mirror::Mirror;
+use crate::revision::target_revision::Upstream;
+use crate::source::GitSource;
+use crate::sync::retry::{PassError, blocking};
+
+/// Maximum number of branches that a pattern matches.
+const MAX_BRANCHES: usize = 2000;
+
+/// The branches that match a fleet's pattern.
+#[derive(Default)]
+pub(crate) struct BranchList {
+    /// The branches, or why they are unknown. `None` before the first answer.
+    listed: Option<Result<Vec<Branch>, String>>,
+    /// The times of their commits; `None` for one that could not be read.
+    times: BTreeMap<Revision, Option<WallTime>>,
+}
+
+impl BranchList {
+    /// Allows the commits that could not be read to be tried again.
+    pub(crate) fn retry(&mut self) {
+        self.times.retain(|_, time| time.is_some());
+    }
+
+    /// Reads the branches of a local repository, or those of the last fetch. Returns whether they
+    /// have changed.
+    pub(crate) async fn refresh(
+        &mut self,
+        fleet: &Fleet,
+        git: &Arc<GitSource>,
+        upstream: Option<&Upstream>,
+    ) -> Result<bool, PassError> {
+        let Some(pattern) = fleet.branches() else {
+            return Ok(false);
+        };
+        let tips = match upstream {
+            Some(upstream) => {
+                let listed = upstream.fetch_status.borrow().branches.clone();
+                listed.map(|it| it.map_err(|error| error.to_string()))
+            }
+            None => {
+                let git = Arc::clone(git);
+                let listed = blocking(move || git.branches()).await?;
+                Some(listed.map(Arc::new).map_err(|error| error.to_string()))
+            }
+        };
+        let matching = |tips: Arc<BTreeMap<String, Revision>>| {
+            let all = tips.iter().filter(|it| pattern.branch_name(it.0).is_some());
+            let branches = Vec::from_iter(all.map(|(name, tip)| Branch {
+                name: name.clone(),
+                tip: tip.clone(),
+                committed: None,
+            }));
+            if tips.is_empty() {
+                Err("the repository reports no branch at all".to_owned())
+            } else if branches.len() > MAX_BRANCHES {
+                Err(format!("more than {MAX_BRANCHES} match"))
+            } else {
+                Ok(branches)
+            }
+        };
+        let mut listed = tips.map(|it| it.and_then(matching));
+        if let Some(Ok(branches)) = &mut listed
+            && fleet.each.expire_after.is_some()
+        {
+            let mut times = BTreeMap::new();
+            for branch in branches {
+                branch.committed = match self.times.get(&branch.tip).copied() {
+                    Some(known) => known,
+                    None => commit_time(git, upstream, &branch.tip).await?,
+                };
+                times.insert(branch.tip.clone(), branch.committed);
+            }
+            self.times = times;
+        }
+        Ok(std::mem::replace(&mut self.listed, listed) != self.listed)
+    }
+
+    /// Adds the instances to a fleet's desired state. Also returns when the next one expires.
+    pub(crate) fn instances(
+        &self,
+        (source, fleet): (&str, &Fleet),
+        desired: &DesiredState,
+        mirror: &Mirror,
+        now: WallTime,
+    ) -> (DesiredState, Option<WallTime>) {
+        let mut desired = desired.clone();
+        let live = Vec::from_iter(mirror.instances_of(source).map(|(name, row)| {
+            let record = mirror.source(name);
+            let is_held = record.is_some_and(|it| it.active_overrides(now).next().is_some());
+            (&row.instance, is_held)
+        }));
+        let listing = self.listed.as_ref().and_then(|it| it.as_deref().ok());
+        let mut selection = select_branches(fleet, listing, &live, mirror.objects(), now);
+        if let Some(Err(why)) = &self.listed {
+            let message = format!("the branches cannot be listed, so no instance changes: {why}");
+            let hint = "check the repository with `kelson source fetch`";
+            selection.warnings.push((message, hint));
+        }
+        let warnings = selection.warnings.into_iter();
+        let warnings = warnings.map(|it| Fault::for_file(Code::SuspiciousValue, "", it.0, it.1));
+        desired.warnings.extend(warnings);
+        let origin = mirror
+            .objects()
+            .get(&fleet.key)
+            .and_then(|it| it.origin.clone());
+        let origin = origin.unwrap_or(Origin {
+            file: String::new(),
+            line: 0,
+            column: None,
+        });
+        let (tenancy, mut faults) = (mirror.tenancy(source).unwrap_or_default(), Vec::new());
+        for instance in &selection.instances {
+            let object = fleet.declare(instance, origin.clone());
+            match object.and_then(|it| tenancy.object_denial(&it.key, &it.spec).map_or(Ok(it), Err))
+            {
+                Ok(object) => desired
+                    .loaded
+                    .objects
+                    .insert(LoadedObject::generated(object)),
+                Err(message) => {
+                    let hint = "choose a `namespace` within `spec.may.namespaces`";
+                    faults.push(Fault::for_file(Code::BeyondRights, "", message, hint));
+                }
+            }
+        }
+        desired.loaded.reject(faults);
+        (desired, selection.wake)
+    }
+}
+
+/// The time of a commit, which is fetched if the mirror lacks it.
+async fn commit_time(
+    git: &Arc<GitSource>,
+    upstream: Option<&Upstream>,
+    revision: &Revision,
+) -> Result<Option<WallTime>, PassError> {
+    let remote = upstream.and_then(|it| it.fetch_status.borrow().remote.clone());
+    if let Some(remote) = remote
+        && let Err(error) = remote.fetch_temporarily(revision).await
+    {
+        tracing::warn!(%error, commit = revision.short(), "cannot fetch a branch");
+        return Ok(None);
+    }
+    let (git, revision) = (Arc::clone(git), revision.clone());
+    match blocking(move || git.commit(&revision)).await? {
+        Ok(commit) => {
+            let seconds = u64::try_from(commit.time).unwrap_or(0);
+            Ok(Some(WallTime(seconds.saturating_mul(1000))))
+        }
+        Err(error) => {
+            tracing::warn!(%error, "cannot read the commit of a branch");
+            Ok(None)
+        }
+    }
+}

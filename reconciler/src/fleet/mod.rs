@@ -1,0 +1,10 @@
+//! The part of a sync loop that only a fleet has.
+//!
+//! `load/instances.rs` gives a fleet of files its instances without revisions. `assignment.rs`
+//! chooses those, `rollout.rs` defers the updates that `steps` does not allow yet, and
+//! `branches.rs` lists the branches of the other kind of fleet. The decisions themselves are in
+//! `kelson_reconciler_core::fleet`.
+
+pub(crate) mod assignment;
+pub(crate) mod branches;
+pub(crate) mod rollout;

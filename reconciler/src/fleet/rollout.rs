@@ -1,0 +1,198 @@
+//! Follows the instances of a fleet of files, and defers the updates that `steps` does not allow.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use kelson_model::declared::source_name;
+use kelson_model::object::{Health, ObjectKey};
+use kelson_model::reason::HoldReason;
+use kelson_model::source::{Fault, Held, SourceRecord};
+use kelson_model::time::WallTime;
+use kelson_reconciler_core::fleet::{Fleet, Member, Standing, schedule};
+use kelson_reconciler_core::manifest::LoadedCommit;
+use kelson_reconciler_core::plan::{Plan, ReportLine, SkipReason, Step, StepKind};
+
+use super::assignment::Assigner;
+use crate::observed::mirror::{InstanceRow, Mirror};
+
+/// How an instance fares with the declaration that it has.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Progress {
+    Updating,
+    Healthy,
+    Failed,
+    Exempt,
+}
+
+/// An instance's progress, and the rows that it was derived from.
+struct Observation {
+    row: Arc<InstanceRow>,
+    record: Option<Arc<SourceRecord>>,
+    progress: Progress,
+}
+
+/// The state of a fleet's release.
+///
+/// *Assumes*: [`Self::observe`] has seen the current rows.
+///
+/// *Caveats*: which commit changed an instance is not stored. A new leader therefore treats all
+/// instances as part of the release in progress, so that an earlier failure can stop it.
+#[derive(Default)]
+pub(crate) struct Rollout {
+    observations: BTreeMap<String, Observation>,
+    /// The outdated instances, each with the number of the first change that it lacks.
+    outdated: BTreeMap<ObjectKey, u64>,
+}
+
+impl Rollout {
+    /// Updates the progress of the instances whose rows have changed.
+    pub(crate) fn observe(&mut self, source: &str, mirror: &Mirror, now: WallTime) {
+        let mut count = 0;
+        for (name, row) in mirror.instances_of(source) {
+            count += 1;
+            let record = mirror.shared_source(name);
+            let is_same = |it: &Observation| {
+                Arc::ptr_eq(&it.row, row)
+                    && it.record.as_ref().map(Arc::as_ptr) == record.map(Arc::as_ptr)
+            };
+            if !self.observations.get(name).is_some_and(is_same) {
+                let observation = Observation {
+                    row: Arc::clone(row),
+                    record: record.cloned(),
+                    progress: record
+                        .map_or(Progress::Updating, |it| progress(row, it, mirror, now)),
+                };
+                self.observations.insert(name.clone(), observation);
+            }
+        }
+        if self.observations.len() > count {
+            let is_own = |name: &str| mirror.instance(name).is_some_and(|it| it.fleet == source);
+            self.observations.retain(|name, _| is_own(name));
+        }
+    }
+
+    /// The health of the least healthy instance, with its key; `None` if all are healthy.
+    pub(crate) fn least_healthy(&self) -> Option<(Health, ObjectKey)> {
+        let first = |progress: Progress, health: Health| {
+            let found = self
+                .observations
+                .values()
+                .find(|it| it.progress == progress);
+            found.map(|it| (health, it.row.key.clone()))
+        };
+        first(Progress::Failed, Health::Degraded)
+            .or_else(|| first(Progress::Updating, Health::Progressing))
+    }
+
+    /// Defers the updates that must wait. New instances never do, because they have nothing to
+    /// break. Returns when a soak ends.
+    pub(crate) fn defer(
+        &mut self,
+        plan: &mut Plan,
+        (fleet, assigner): (&Fleet, &Assigner),
+        (loaded, mirror): (&LoadedCommit, &Mirror),
+        now: WallTime,
+    ) -> Option<WallTime> {
+        let is_update = |it: &Step| it.kind == StepKind::Update && !it.is_drift;
+        let updated = plan.all_steps().filter(|it| is_update(it));
+        let updated: BTreeSet<&ObjectKey> = updated.map(|it| &it.object).collect();
+        self.outdated.retain(|key, _| updated.contains(key));
+        for key in updated {
+            (self.outdated.entry(key.clone())).or_insert_with(|| assigner.changed(key));
+        }
+        if fleet.steps.is_empty() || self.outdated.is_empty() || plan.is_blocked {
+            return None;
+        }
+        let valid = loaded.objects.iter().map(|it| &it.desired).map(|object| {
+            let step = fleet.step_of(&object.labels);
+            Member {
+                name: &object.key.name,
+                step,
+                standing: self.standing(&object.key, fleet, step),
+                changed: assigner.changed(&object.key),
+            }
+        });
+        let invalid = loaded.in_invalid_files.keys().filter_map(|key| {
+            Some(Member {
+                name: &key.name,
+                step: fleet.step_of(&mirror.objects().get(key)?.labels),
+                standing: Standing::Exempt,
+                changed: u64::MAX,
+            })
+        });
+        let members = Vec::from_iter(valid.chain(invalid));
+        let result = schedule(&fleet.steps, &members, now);
+        for step in std::mem::take(&mut plan.steps) {
+            let why = result.waiting.get(step.object.name.as_str());
+            let Some(message) = why.filter(|_| is_update(&step)) else {
+                plan.steps.push(step);
+                continue;
+            };
+            plan.report.push(ReportLine {
+                object: step.object.clone(),
+                why: SkipReason::WaitsForOthers,
+                message: message.clone(),
+            });
+            plan.later.push(step);
+        }
+        plan.report.sort();
+        plan.is_stuck |= result.is_stopped;
+        result.wake
+    }
+
+    fn standing(&self, key: &ObjectKey, fleet: &Fleet, step: usize) -> Standing {
+        let observation = self.observations.get(&source_name(key));
+        let progress = observation.map_or(Progress::Updating, |it| it.progress);
+        if let Some(&since) = self.outdated.get(key) {
+            let has_failed = progress == Progress::Failed;
+            return Standing::Outdated { since, has_failed };
+        }
+        match (progress, fleet.steps.get(step).and_then(|it| it.soak)) {
+            (Progress::Updating, _) => Standing::Updating,
+            (Progress::Failed, _) => Standing::Failed,
+            (Progress::Exempt, _) => Standing::Exempt,
+            (Progress::Healthy, None) => Standing::Healthy(WallTime(0)),
+            (Progress::Healthy, Some(soak)) => {
+                let record = observation.and_then(|it| it.record.as_ref());
+                let due = record.and_then(|record| {
+                    let (versions, applied) = (record.soak(), record.applied.as_ref());
+                    let due = versions.due(soak).find(|it| Some(it.0) == applied);
+                    due.map(|it| it.1)
+                });
+                due.map_or(Standing::Updating, Standing::Healthy)
+            }
+        }
+    }
+}
+
+fn progress(row: &InstanceRow, record: &SourceRecord, mirror: &Mirror, now: WallTime) -> Progress {
+    let target = row.instance.revision.as_ref();
+    if record.suspension(None, now).is_some() {
+        return Progress::Exempt;
+    }
+    if record.pinned(now).is_some() {
+        // A pin that has rolled this release back is a verdict on it.
+        let waiting = record.outlook.waiting.as_deref();
+        return match waiting.filter(|it| Some(&it.revision) == target) {
+            Some(waiting) if waiting.restores.is_empty() => Progress::Exempt,
+            Some(_) => Progress::Failed,
+            None => Progress::Updating,
+        };
+    }
+    let blocks = |it: &Held| !it.reason.is_intentional() && it.reason != HoldReason::PruneConfirm;
+    let is_blocked =
+        record.errors.iter().any(Fault::is_blocking) || record.holds.iter().any(blocks);
+    if is_blocked && record.observed.as_ref().is_none_or(|it| Some(it) == target) {
+        return Progress::Failed;
+    }
+    // A variable of the fleet can change without a new revision.
+    if record.applied.as_ref() != target || mirror.has_new_selection(record) {
+        return Progress::Updating;
+    }
+    match record.fate.map_or(Health::Progressing, |it| it.health) {
+        Health::Healthy => Progress::Healthy,
+        Health::Degraded => Progress::Failed,
+        Health::Suspended => Progress::Exempt,
+        Health::Progressing | Health::Missing | Health::Unknown => Progress::Updating,
+    }
+}
