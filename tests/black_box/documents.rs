@@ -385,6 +385,11 @@ fn every_command_of_the_page_about_secrets_works() {
 }
 
 #[test]
+fn every_command_of_the_page_about_fleets_works() {
+    follow("docs/gitops/fleets.md");
+}
+
+#[test]
 fn every_command_of_the_page_about_jobs_works() {
     follow("docs/guides/jobs.md");
 }

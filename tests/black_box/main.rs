@@ -31,6 +31,7 @@ mod drift;
 mod endpoints;
 mod first_steps;
 mod fleet;
+mod fleets;
 mod framework_upgrades;
 mod frameworks;
 mod git;

@@ -15,7 +15,7 @@ use kelson_reconciler_core::manifest::{amended, manifest_patch};
 use serde_json::{Value, json};
 
 use super::overrides::blocking_override;
-use crate::commands::manifests::local::{open_checker, overlay_options};
+use crate::commands::manifests::local::{open_checker, source_options};
 use crate::commands::manifests::plan::observe;
 use crate::commands::options::lists::{scope, status};
 use crate::commands::options::target::Target;
@@ -134,9 +134,13 @@ async fn accept(client: &Client, key: &ObjectKey, context: &Context) -> Result<E
         Failure::new(Exit::CheckFailed, message)
             .with_hint(format!("set these fields manually: {}", entries.join(", ")))
     };
+    if spec.instance.is_some() {
+        let message = format!("a patch of {key} would change every instance of its fleet");
+        return Err(refused(message, &wanted).into());
+    }
     let tree = WorkTree::open(".".as_ref(), mirror.manifest_directory(&source).as_deref())?;
     let loaded = open_checker()?
-        .check(&tree, &mirror, overlay_options(spec.overlay.as_deref()))?
+        .check(&tree, &mirror, source_options(&spec))?
         .desired
         .loaded;
     let Some(object) = loaded.object(key) else {

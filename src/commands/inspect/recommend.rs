@@ -13,7 +13,7 @@ use kelson_reconciler_core::manifest::{FieldEdits, LoadedObject};
 use kelson_telemetry::recommendation::{Recommendation, Recommendations, RequestAdvice};
 use serde_json::{Value, json};
 
-use crate::commands::manifests::local::{open_checker, overlay_options};
+use crate::commands::manifests::local::{open_checker, source_options};
 use crate::commands::manifests::plan::observe;
 use crate::context::Context;
 use crate::exit::Exit;
@@ -105,7 +105,12 @@ impl Patch {
                 let source = source.context("no source manages it")?;
                 let tree =
                     WorkTree::open(".".as_ref(), mirror.manifest_directory(source).as_deref())?;
-                let options = overlay_options(mirror.declaration(source).overlay.as_deref());
+                let spec = mirror.declaration(source);
+                anyhow::ensure!(
+                    spec.instance.is_none(),
+                    "all instances of its fleet share its manifest"
+                );
+                let options = source_options(&spec);
                 anyhow::Ok((checker.check(&tree, &mirror, options)?.desired.loaded, tree))
             };
             let local = load();

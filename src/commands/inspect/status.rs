@@ -7,7 +7,7 @@ use kelson_model::code::Code;
 use kelson_model::declared::{self, RESERVED_KINDS};
 use kelson_model::object::{Health, Namespace, RolloutState, Sync};
 use kelson_model::reason::KeptReason;
-use kelson_model::report::{ObjectStatus, SourceStatus, StatusReport};
+use kelson_model::report::{InstanceStatus, ObjectStatus, SourceStatus, StatusReport};
 use kelson_model::summary::ChildProblems;
 use kelson_model::view::WhyReport;
 
@@ -203,9 +203,15 @@ fn pending_hint(object: &ObjectStatus, quota: Option<&str>) -> String {
 pub(crate) fn table(report: &StatusReport, is_wide: bool, palette: Palette) -> String {
     let only = report.source.iter().filter(|_| report.sources.is_empty());
     let mut text = String::new();
-    for own in report.sources.iter().chain(only) {
+    // A fleet's line counts its instances, so only those that need attention get their own.
+    let is_quiet = |it: &SourceStatus| {
+        let is_stopped = it.held.is_some() || !it.errors.is_empty() || !it.overrides.is_empty();
+        it.instance.is_some() && !is_stopped && it.health != Health::Degraded
+    };
+    for own in report.sources.iter().chain(only).filter(|it| !is_quiet(it)) {
         if report.sources.len() > 1 || declared::source_key(&own.name).is_some() {
-            let lines = render_source(own, palette).trim_end().replace('\n', "\n  ");
+            let lines = render_source(own, palette) + &render_instances(own, &report.sources);
+            let lines = lines.trim_end().replace('\n', "\n  ");
             text.push_str(&format!("{}: {lines}\n", sanitize(&own.name)));
         } else {
             text.push_str(&render_source(own, palette));
@@ -275,6 +281,22 @@ pub(crate) fn table(report: &StatusReport, is_wide: bool, palette: Palette) -> S
     }
     text.push_str(&objects.render(palette));
     text
+}
+
+/// Counts the instances of a fleet.
+fn render_instances(source: &SourceStatus, all: &[SourceStatus]) -> String {
+    let own = all
+        .iter()
+        .filter_map(|it| Some((it, it.instance.as_ref()?)));
+    let own = Vec::from_iter(own.filter(|it| it.1.fleet == source.name));
+    let is_healthy = |it: &&(&SourceStatus, &InstanceStatus)| {
+        it.0.health == Health::Healthy && it.0.applied == it.1.revision
+    };
+    let (count, healthy) = (own.len() as u64, own.iter().filter(is_healthy).count());
+    match source.is_fleet {
+        true => format!("{}, {healthy} healthy\n", pluralize(count, "instance")),
+        false => String::new(),
+    }
 }
 
 fn tasks_cell(object: &ObjectStatus) -> Cell {

@@ -1,6 +1,7 @@
 //! `kelson wait`: waits for one object or all to reach a condition, re-evaluating on every change.
 //! `wait/verdict.rs` evaluates the status, and `wait/progress.rs` prints progress.
 
+mod fleets;
 mod progress;
 mod sources;
 mod verdict;

@@ -6,7 +6,7 @@ use std::sync::{Arc, OnceLock};
 
 use anyhow::{Context as _, Result};
 use clap::Args;
-use kelson_model::declared::{ENVIRONMENT, source_key, source_name};
+use kelson_model::declared::{ENVIRONMENT, SourceSpec, source_key, source_name};
 use kelson_model::framework::{Description, Limits};
 use kelson_model::id::Digest;
 use kelson_model::object::{Namespace, ObjectKey};
@@ -17,7 +17,7 @@ use kelson_reconciler::source::{
     GitSource, ManifestLocation, ManifestSource, WorkTree, open_repository,
 };
 use kelson_reconciler::{Components, LoadOptions, ManifestChecker, Problem, resolve_source_in};
-use kelson_reconciler_core::manifest::{FRAMEWORK, LoadedCommit};
+use kelson_reconciler_core::manifest::{FRAMEWORK, LoadedCommit, Parameters};
 use kelson_reconciler_server::validate_spec;
 use kelson_scheduler_api::SchedulerHost;
 use parking_lot::Mutex;
@@ -114,6 +114,14 @@ pub(crate) fn environment_name(loaded: &LoadedCommit, name: &str, selected: &Nam
     match found.ok().and_then(source_key) {
         Some(key) => format!("{}/{}", key.namespace, key.name),
         None => name.to_owned(),
+    }
+}
+
+/// The options for loading a declared source's objects offline.
+pub(crate) fn source_options(spec: &SourceSpec) -> LoadOptions {
+    LoadOptions {
+        parameters: Parameters::of(spec),
+        ..overlay_options(spec.overlay.as_deref())
     }
 }
 

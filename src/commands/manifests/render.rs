@@ -3,7 +3,8 @@
 use anyhow::{Result, bail};
 use clap::Args;
 use kelson_model::report::API_VERSION;
-use kelson_reconciler::{DesiredState, overlay_of};
+use kelson_reconciler::{DesiredState, LoadOptions, environment_options};
+use kelson_reconciler_core::manifest::sort_and_truncate;
 use serde_json::{Value, json};
 
 use super::local::{ManifestFlags, environment_name, open_checker, overlay_options};
@@ -17,7 +18,7 @@ use crate::output::{Format, Palette, emit, eprint_line, print, render_diagnostic
 pub(crate) struct Render {
     #[command(flatten)]
     place: ManifestFlags,
-    /// Use this Environment's overlay
+    /// Render this Environment, or one instance or all instances of a fleet
     #[arg(long, value_name = "NAME", conflicts_with = "overlay")]
     env: Option<String>,
     /// Include default values, as a Policy sees them
@@ -28,29 +29,32 @@ pub(crate) struct Render {
 pub(crate) fn run(arguments: &Render, context: &Context) -> Result<Exit> {
     let (source, schedulers) = (arguments.place.open()?, open_checker()?);
     arguments.place.warn_if_outside(source.as_ref())?;
-    let load = |overlay: Option<&str>| -> Result<DesiredState> {
-        let checked = schedulers.check(
-            source.as_ref(),
-            &Default::default(),
-            overlay_options(overlay),
-        )?;
+    let load = |options: LoadOptions| -> Result<DesiredState> {
+        let checked = schedulers.check(source.as_ref(), &Default::default(), options)?;
         Ok(checked.desired)
     };
-    let mut desired = load(arguments.place.overlay.as_deref())?;
-    if let Some(name) = &arguments.env {
-        let name = environment_name(&desired.loaded, name, &context.namespace()?);
-        match overlay_of(&desired.loaded, &name) {
-            Ok(overlay) => desired = load(overlay.as_deref())?,
-            // It may be defined in an invalid file, which is reported below.
-            Err(_) if !desired.loaded.faults.is_empty() => {}
-            Err(why) => bail!(
-                Failure::usage(why.to_string())
-                    .with_hint("use --overlay NAME to select an overlay directly")
-            ),
+    let first = load(overlay_options(arguments.place.overlay.as_deref()))?;
+    let found = match &arguments.env {
+        Some(name) => {
+            let name = environment_name(&first.loaded, name, &context.namespace()?);
+            Some(environment_options(source.as_ref(), &first.loaded, &name)?)
         }
-    }
-    let (errors, palette) = (desired.errors(), Palette::for_stderr());
-    for warning in &desired.warnings {
+        None => None,
+    };
+    let all: Vec<DesiredState> = match found {
+        None => vec![first],
+        Some(Ok(options)) => options.into_iter().map(load).collect::<Result<_>>()?,
+        // It may be defined in an invalid file, which is reported below.
+        Some(Err(_)) if !first.loaded.faults.is_empty() => vec![first],
+        Some(Err(why)) => bail!(
+            Failure::usage(why.to_string())
+                .with_hint("use --overlay NAME to select an overlay directly")
+        ),
+    };
+    let errors = sort_and_truncate(all.iter().flat_map(DesiredState::errors).collect());
+    let warnings = sort_and_truncate(all.iter().flat_map(|it| it.warnings.clone()).collect());
+    let palette = Palette::for_stderr();
+    for warning in &warnings {
         eprint_line(render_warning(warning, palette).trim_end());
     }
     // Partial output could be mistaken for the full set of manifests.
@@ -60,7 +64,7 @@ pub(crate) fn run(arguments: &Render, context: &Context) -> Result<Exit> {
         }
         return Ok(Exit::CheckFailed);
     }
-    let objects = desired.loaded.objects.iter();
+    let objects = all.iter().flat_map(|it| it.loaded.objects.iter());
     let items: Vec<Value> = match arguments.defaults {
         true => objects.map(|object| object.document()).collect(),
         false => objects.map(|object| object.manifest()).collect(),

@@ -8,7 +8,7 @@ use clap::Args;
 use kelson_model::object::ObjectKey;
 use kelson_package_manager::RECORD_FILE;
 use kelson_reconciler::source::WorkTree;
-use kelson_reconciler::{DesiredState, overlay_of};
+use kelson_reconciler::{DesiredState, LoadOptions, environment_options};
 use kelson_reconciler_core::manifest::{Kinds, LoadedObject, decode_text, encode_like, scaled};
 use serde_json::{Value, json};
 
@@ -58,22 +58,31 @@ pub(crate) fn run(arguments: &Scale, context: &Context) -> Result<Exit> {
     let _progress = Progress::start("Checking the manifests");
     let checker = open_checker()?;
     let open = || WorkTree::open(Path::new("."), arguments.path.as_deref());
-    let load = |overlay: Option<&str>| {
-        checker.check(&open()?, &Default::default(), overlay_options(overlay))
-    };
+    let load = |options: LoadOptions| checker.check(&open()?, &Default::default(), options);
     let mut has_selected_environment = false;
-    let overlay = match &arguments.env {
+    let options = match &arguments.env {
         Some(name) => {
-            let (plain, selected) = (load(None)?.desired.loaded, context.namespace()?);
+            let (plain, selected) = (
+                load(LoadOptions::default())?.desired.loaded,
+                context.namespace()?,
+            );
             let name = environment_name(&plain, name, &selected);
             has_selected_environment = name
                 .rsplit_once('/')
                 .is_some_and(|it| it.0 == selected.as_str());
-            overlay_of(&plain, &name).map_err(|error| Failure::usage(error.to_string()))?
+            let found = environment_options(&open()?, &plain, &name)?;
+            let mut all = found.map_err(|error| Failure::usage(error.to_string()))?;
+            all.pop()
+                .filter(|it| it.parameters.name.is_none())
+                .ok_or_else(|| {
+                    Failure::usage("the instances of a fleet share their overlay").with_hint(
+                        "set a variable in the instance's file, or use --overlay for all",
+                    )
+                })?
         }
-        None => arguments.overlay.clone(),
+        None => overlay_options(arguments.overlay.as_deref()),
     };
-    let before = load(overlay.as_deref())?;
+    let before = load(options.clone())?;
     let object = find(
         &arguments.object,
         &before.desired,
@@ -98,9 +107,7 @@ pub(crate) fn run(arguments: &Scale, context: &Context) -> Result<Exit> {
             count,
             is_package: path.with_extension("").join(RECORD_FILE).is_file(),
         };
-        edit.apply(&path.canonicalize()?, || {
-            Ok(load(overlay.as_deref())?.desired)
-        })?;
+        edit.apply(&path.canonicalize()?, || Ok(load(options.clone())?.desired))?;
     }
     let here = std::env::current_dir()?;
     let shown = quoted(&path.strip_prefix(here).unwrap_or(&path).to_string_lossy());

@@ -36,6 +36,7 @@ const END_TO_END: &[&str] = &[
     "first_steps::a_task_has_the_documented_environment_and_nothing_of_its_agent",
     "fleet::a_node_is_drained_without_a_failed_request_and_takes_tasks_again",
     "fleet::an_agent_is_started_again_under_its_tasks",
+    "fleets::a_release_stops_at_a_failed_canary_and_a_fix_reaches_every_instance",
     "frameworks::a_framework_from_the_repository_runs_its_kind_beside_the_built_in_one",
     "frameworks::a_scheduler_that_traps_is_explained_and_leaves_the_others_working",
     "git::of_two_commits_in_quick_succession_the_newest_wins",

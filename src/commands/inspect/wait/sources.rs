@@ -1,5 +1,7 @@
 //! Selects the sources that `kelson wait` must consider, and evaluates the condition for each.
 
+use std::collections::BTreeSet;
+
 use anyhow::Result;
 use kelson_model::declared;
 use kelson_model::id::Revision;
@@ -11,6 +13,7 @@ use kelson_model::source::SourceRecord;
 use kelson_model::time::WallTime;
 use kelson_reconciler::source::GitSource;
 
+use super::fleets::Fleets;
 use super::verdict::{Verdict, WaitCondition, Wanted, evaluate};
 use crate::commands::gitops::source::{is_declared_in, resolve_name, source_names};
 
@@ -34,15 +37,25 @@ impl SourceSelector<'_> {
         report: &mut StatusReport,
         condition: &WaitCondition<'_>,
     ) -> Result<Verdict> {
-        let mut selected = self.select(report, condition)?;
+        let fleets = Fleets::of(report, self);
+        let mut selected = self.select(report, condition, &fleets)?;
         if selected.is_empty() {
             selected.extend(report.source.clone());
         }
-        if self.named.is_some() {
-            let name = selected.first().map(|source| &source.name);
-            report
-                .objects
-                .retain(|object| object.source.as_ref() == name);
+        let named = selected.first().filter(|_| self.named.is_some());
+        if let Some(named) = named {
+            let instances = report.sources.iter();
+            let instances =
+                instances.filter(|it| it.instance.iter().any(|it| it.fleet == named.name));
+            let names = BTreeSet::from_iter(instances.chain([named]).map(|it| &it.name));
+            let is_own = |source: &String| names.contains(source);
+            (report.objects).retain(|it| it.source.as_ref().is_some_and(is_own));
+        }
+        // A broken preview must not fail a wait for the tracked branch.
+        let has_previews = named.is_some() || condition.namespace.is_some();
+        if condition.target.is_none() && named.is_none_or(|it| it.instance.is_none()) {
+            let ignored = fleets.ignored(report, condition, has_previews);
+            (report.objects).retain(|it| it.source.as_ref().is_none_or(|it| !ignored.contains(it)));
         }
         let mut verdict = Verdict::Pending("no source has been read yet".to_owned());
         for source in selected {
@@ -50,10 +63,21 @@ impl SourceSelector<'_> {
             let is_chosen = pinned_revision(&source).is_some();
             let is_foreign = self.is_implied && (is_chosen || !self.is_local(&source))
                 || is_chosen && condition.revision.is_none();
+            if let Some(delay) = fleets.delay(&source, condition).filter(|_| !is_chosen) {
+                report.source = Some(source);
+                return Ok(delay);
+            }
+            let assigned = self
+                .assigned_revision(&source, condition)
+                .filter(|_| !is_chosen);
+            let is_foreign = is_foreign || assigned.is_some();
             let revision = match is_foreign {
-                true => pinned_revision(&source).or_else(|| source.observed.clone()),
+                true => assigned.or_else(|| pinned_revision(&source).or(source.observed.clone())),
                 false => condition.revision.map(str::to_owned),
             };
+            let unapplied = (source.is_fleet && condition.target.is_none())
+                .then(|| fleets.unapplied(&source.name, report, condition, has_previews))
+                .flatten();
             let is_that = |other: &str| Some(other) == revision.as_deref();
             let condition = WaitCondition {
                 revision: revision.as_deref(),
@@ -83,6 +107,11 @@ impl SourceSelector<'_> {
                 }
                 verdict => verdict,
             };
+            if let Some(unapplied) = unapplied
+                && matches!(verdict, Verdict::Satisfied | Verdict::Pending(_))
+            {
+                verdict = unapplied;
+            }
             if let (Verdict::Pending(_), Some(why)) = (&verdict, suspended) {
                 verdict = Verdict::Failed(why);
             }
@@ -100,11 +129,32 @@ impl SourceSelector<'_> {
         }
     }
 
+    /// The revision that an instance is expected to have: the one from its fleet or, for a branch,
+    /// the local tip. `None` for other sources, and for a branch if a revision is given.
+    fn assigned_revision(
+        &self,
+        source: &SourceStatus,
+        condition: &WaitCondition<'_>,
+    ) -> Option<String> {
+        let instance = source.instance.as_ref()?;
+        let local = match &instance.branch {
+            Some(_) if condition.revision.is_some() && !self.is_implied => return None,
+            Some(branch) => {
+                (self.repository).and_then(|it| it.resolve(&format!("refs/heads/{branch}")).ok())
+            }
+            None => None,
+        };
+        local
+            .map(|it| it.to_string())
+            .or_else(|| instance.revision.clone())
+    }
+
     /// The named source, or the object's; otherwise those that track the local repository.
     fn select(
         &self,
         report: &StatusReport,
         condition: &WaitCondition<'_>,
+        fleets: &Fleets,
     ) -> Result<Vec<SourceStatus>> {
         let all = report.sources.iter();
         let is_target = |kind: &str, namespace: &str, name: &str| {
@@ -131,7 +181,7 @@ impl SourceSelector<'_> {
                     || names.is_empty();
                 let names = names.iter().map(String::as_str);
                 let name = match resolve_name(Some(input), names, &self.namespace) {
-                    Err(_) if is_early => input.to_owned(),
+                    Err(_) if is_early || fleets.may_create(input) => input.to_owned(),
                     name => name?.to_owned(),
                 };
                 let known = all.clone().find(|it| it.name == name).cloned();
@@ -151,7 +201,9 @@ impl SourceSelector<'_> {
                 .overrides
                 .iter()
                 .any(|it| matches!(it.order, Order::Promote(_)));
-            self.is_local(source) && Some(&source.branch) == branch && !is_promoted
+            // Its fleet stands for an instance.
+            let is_own = source.instance.is_none() && Some(&source.branch) == branch;
+            is_own && self.is_local(source) && !is_promoted
         };
         let is_chosen =
             |it: &&SourceStatus| name.map_or_else(|| tracks_branch(it), |name| it.name == *name);
@@ -159,7 +211,7 @@ impl SourceSelector<'_> {
     }
 
     /// Whether a source appears to read the local repository.
-    fn is_local(&self, source: &SourceStatus) -> bool {
+    pub(super) fn is_local(&self, source: &SourceStatus) -> bool {
         let observed = source
             .observed
             .as_ref()
@@ -194,7 +246,7 @@ fn suspended(source: &SourceStatus, condition: &WaitCondition<'_>) -> Option<Str
 }
 
 /// The revision that a source is pinned or promoted to.
-fn pinned_revision(source: &SourceStatus) -> Option<String> {
+pub(super) fn pinned_revision(source: &SourceStatus) -> Option<String> {
     let record = SourceRecord {
         overrides: source.overrides.clone(),
         ..SourceRecord::default()

@@ -1,0 +1,164 @@
+//! Evaluates a wait for fleets and their instances.
+//!
+//! A fleet assigns a commit only to the instances that it changes. An instance therefore has the
+//! wanted revision once its fleet has, nothing is left to assign to it, and it has applied its own.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use kelson_model::declared::source_key;
+use kelson_model::reason::KeptReason;
+use kelson_model::report::{InstanceStatus, SourceStatus, StatusReport};
+use kelson_model::source::Fault;
+
+use super::sources::{SourceSelector, pinned_revision};
+use super::verdict::{Verdict, WaitCondition};
+use crate::commands::inspect::status::short_revision;
+
+/// The fleets of a report, by name.
+pub(super) struct Fleets(BTreeMap<String, Fleet>);
+
+struct Fleet {
+    status: SourceStatus,
+    /// Whether the wanted revision is the fleet's own choice, and not the local one.
+    is_foreign: bool,
+}
+
+impl Fleet {
+    fn has_wanted(&self, revision: Option<&str>, condition: &WaitCondition<'_>) -> bool {
+        if condition.revision.is_some() && !self.is_foreign {
+            return revision.is_some_and(condition.includes_revision);
+        }
+        let chosen = pinned_revision(&self.status).or_else(|| self.status.observed.clone());
+        revision.is_some() && revision == chosen.as_deref()
+    }
+
+    /// Why an instance has not been assigned the wanted revision's content yet, if so.
+    fn delay(
+        &self,
+        (name, instance): (&str, &InstanceStatus),
+        condition: &WaitCondition<'_>,
+    ) -> Option<Verdict> {
+        let fleet = &self.status;
+        if self.has_wanted(instance.revision.as_deref(), condition) {
+            return None;
+        }
+        let is_seen = self.has_wanted(fleet.observed.as_deref(), condition);
+        let is_applied = self.has_wanted(fleet.applied.as_deref(), condition);
+        if let Some(held) = fleet.held.as_ref().filter(|_| is_seen && !is_applied) {
+            let why = format!("{} is held: {}", fleet.name, held.message);
+            return Some(Verdict::Held(why, held.confirm.clone()));
+        }
+        // A revision with errors is not applied if its valid files change nothing.
+        let is_read = is_applied || is_seen && fleet.errors.iter().any(Fault::is_blocking);
+        let key = source_key(name)?;
+        match fleet.kept.iter().find(|it| it.object == key) {
+            Some(kept) if is_read && kept.reason == KeptReason::BadFile => {
+                Some(Verdict::Failed(kept.message.clone()))
+            }
+            Some(kept) if is_read => Some(Verdict::Pending(format!("{name} {}", kept.message))),
+            None if is_read && fleet.waiting_more == 0 => None,
+            Some(_) | None => Some(Verdict::Pending(format!(
+                "{} has not released the revision to {name}",
+                fleet.name
+            ))),
+        }
+    }
+}
+
+impl Fleets {
+    pub(super) fn of(report: &StatusReport, selector: &SourceSelector<'_>) -> Self {
+        let fleets = report
+            .sources
+            .iter()
+            .filter(|it| it.is_fleet)
+            .map(|status| {
+                let is_chosen = pinned_revision(status).is_some();
+                let fleet = Fleet {
+                    is_foreign: selector.is_implied && (is_chosen || !selector.is_local(status)),
+                    status: status.clone(),
+                };
+                (status.name.clone(), fleet)
+            });
+        Self(fleets.collect())
+    }
+
+    /// Whether a name can be that of an instance which a fleet is about to create.
+    pub(super) fn may_create(&self, input: &str) -> bool {
+        let name = input.rsplit('/').next().unwrap_or(input);
+        let mut keys = self.0.keys().filter_map(|it| source_key(it));
+        keys.any(|it| name.starts_with(&format!("{}-", it.name)))
+    }
+
+    /// Why the instance of a file cannot have the wanted revision yet, if so.
+    pub(super) fn delay(
+        &self,
+        source: &SourceStatus,
+        condition: &WaitCondition<'_>,
+    ) -> Option<Verdict> {
+        let instance = source.instance.as_ref().filter(|it| it.branch.is_none())?;
+        let fleet = self.0.get(&instance.fleet)?;
+        fleet.delay((&source.name, instance), condition)
+    }
+
+    /// The sources whose objects do not count in a wait for everything: instances that have yet to
+    /// get the revision, and previews unless they are asked for.
+    pub(super) fn ignored(
+        &self,
+        report: &StatusReport,
+        condition: &WaitCondition<'_>,
+        has_previews: bool,
+    ) -> BTreeSet<String> {
+        let mut ignored = BTreeSet::new();
+        for source in &report.sources {
+            let Some(instance) = &source.instance else {
+                continue;
+            };
+            let is_behind = source.applied != instance.revision && source.overrides.is_empty();
+            if instance.branch.is_some() && !has_previews {
+                ignored.extend([source.name.clone(), instance.fleet.clone()]);
+            } else if is_behind || self.delay(source, condition).is_some() {
+                ignored.insert(source.name.clone());
+            }
+        }
+        ignored
+    }
+
+    /// The verdict if an instance of a fleet has not applied what the fleet has assigned. A final
+    /// one takes precedence.
+    pub(super) fn unapplied(
+        &self,
+        fleet: &str,
+        report: &StatusReport,
+        condition: &WaitCondition<'_>,
+        has_previews: bool,
+    ) -> Option<Verdict> {
+        let verdicts = report.sources.iter().filter_map(|source| {
+            let instance = source.instance.as_ref().filter(|it| it.fleet == fleet)?;
+            let counts = (has_previews || instance.branch.is_none())
+                && source.overrides.is_empty()
+                && self.delay(source, condition).is_none();
+            let revision = instance.revision.as_deref().filter(|_| counts)?;
+            let (name, short) = (&source.name, short_revision(revision));
+            let is_seen = source.observed.as_deref() == Some(revision);
+            if let Some(error) = source.errors.iter().find(|it| is_seen && it.is_blocking()) {
+                let why = format!("{name} has errors: {} {}", error.file, error.message);
+                return Some(Verdict::Failed(why));
+            }
+            if source.applied.as_deref() == Some(revision) {
+                let waiting = source.kept.iter().find(|it| it.reason.is_waiting())?;
+                return Some(Verdict::Pending(format!(
+                    "{}: {}",
+                    waiting.object, waiting.message
+                )));
+            }
+            Some(match source.held.as_ref().filter(|_| is_seen) {
+                Some(held) => Verdict::Held(
+                    format!("{name} is held: {}", held.message),
+                    held.confirm.clone(),
+                ),
+                None => Verdict::Pending(format!("{name} has not applied {short}")),
+            })
+        });
+        verdicts.min_by_key(|it| matches!(it, Verdict::Pending(_)))
+    }
+}
