@@ -127,3 +127,40 @@ fn externally_stopped_tasks_and_their_replacements_trigger_a_drift_scan() {
     let left = mirror.tasks_of_interest(WallTime(9));
     assert_eq!(left.first().unwrap().id, TaskId(2));
 }
+
+#[test]
+fn an_instance_sees_and_is_woken_by_no_other_instance() {
+    let object = |kind: &str, namespace: &str, name: &str, spec: serde_json::Value, source| {
+        let key = ObjectKey::new(kind, namespace.parse().unwrap(), name);
+        ObservedObject::assumed(key, spec.into(), source)
+    };
+    let instance = |name: &str| {
+        let instance = serde_json::json!({"name": name, "from": {"file": name}});
+        let spec = serde_json::json!({"namespace": name, "instance": instance});
+        object("Environment", "default", name, spec, "Environment/shops")
+    };
+    let web = |namespace: &str, source, instances: u32| {
+        let spec = serde_json::json!({"instances": instances});
+        object("Service", namespace, "web", spec, source)
+    };
+    let mut mirror = Mirror::default();
+    let mut put = |object: ObservedObject| {
+        mirror.put_object(&object.key.to_string(), Some((object, false)));
+        mirror.take_wakeups()
+    };
+    // A watch can deliver an object before the declaration of its source.
+    put(web("b", "Environment/b", 1));
+    put(instance("a"));
+    put(instance("b"));
+    assert!(put(web("common", "dev", 1)).common);
+    for instances in [1, 2] {
+        let woken = put(web("a", "Environment/a", instances));
+        assert!(!woken.all && !woken.common);
+        assert_eq!(Vec::from_iter(woken.named), ["Environment/a"]);
+    }
+    let view = mirror.view_of("Environment/a");
+    let namespaces = view.objects().keys().map(|it| it.namespace.as_str());
+    let expected = BTreeSet::from(["a", "common", "default"]);
+    assert_eq!(BTreeSet::from_iter(namespaces), expected);
+    assert_eq!((view.objects().len(), view.all_objects().len()), (3, 5));
+}
