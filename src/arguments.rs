@@ -459,6 +459,8 @@ pub(crate) enum CliCommand {
     /// file unchanged and exits with 1. `-o json` prints `object`, `file`, `from`, `to` and
     /// `changed`.
     Scale(commands::manifests::scale::Scale),
+    /// Change the image versions in overlays
+    Image(commands::manifests::image::ImageCommand),
     /// Show the documentation of a kind, a field or an error code
     Explain(commands::manifests::explain::Explain),
     /// Print the JSON Schema for manifests

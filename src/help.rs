@@ -30,6 +30,7 @@ const GROUPS: &[(&str, &[&str])] = &[
             "plan --ref my-branch -o markdown",
             "scale web 5",
             "scale web 10 --env prod",
+            "image set registry.example/shop:1.5.0 --overlay staging --push",
             "explain Service.spec.update",
             "explain cronjob.schedule",
             "schema Service",

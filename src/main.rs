@@ -233,6 +233,7 @@ fn run(verb: CliCommand, context: &Context) -> Result<ExitCode> {
         CliCommand::Cordon(cordon) => runtime::run_command(cordon.run(context)),
         CliCommand::Uncordon(resume) => runtime::run_command(resume.run(context)),
         CliCommand::Scale(scale) => commands::manifests::scale::run(&scale, context),
+        CliCommand::Image(image) => commands::manifests::image::run(&image, context),
         CliCommand::Explain(explain) => {
             runtime::run_command(commands::manifests::explain::run(&explain, context))
         }

@@ -66,6 +66,7 @@ impl Explanation {
             Code::UnreadableRevision => manifests::UNREADABLE_REVISION,
             Code::BadNetwork => manifests::BAD_NETWORK,
             Code::UpgradeChange => manifests::UPGRADE_CHANGE,
+            Code::ImageNotUpdated => manifests::IMAGE_NOT_UPDATED,
             Code::StalePlan => requests::STALE_PLAN,
             Code::NoSuchObject => requests::NO_SUCH_OBJECT,
             Code::NoSuchTask => requests::NO_SUCH_TASK,

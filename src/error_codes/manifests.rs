@@ -376,6 +376,15 @@ pub(super) const BAD_NETWORK: Explanation = Explanation {
     manual: Some("docs/networking/task-network.md"),
 };
 
+pub(super) const IMAGE_NOT_UPDATED: Explanation = Explanation {
+    cause: "This warning says why the leader does not commit a new version of an image with \
+            `track`. For example, the registry or the git host refuses, the version was rolled \
+            back or is unsigned, or its pull request is not merged. Syncing is unaffected.",
+    fix: "Follow the hint. Kelson checks again by itself, and immediately after \
+          `kelson source fetch`.",
+    manual: Some("docs/gitops/images.md"),
+};
+
 pub(super) const UPGRADE_CHANGE: Explanation = Explanation {
     cause: "`kelson plan` ran with a newer binary than the cluster's. The warning lists the \
             objects that one change of the new release affects, and does not affect the exit \

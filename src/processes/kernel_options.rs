@@ -73,7 +73,7 @@ pub(super) struct Settings {
     /// totalState=4Gi]
     #[arg(long, value_name = "LIMITS")]
     pub(super) framework_limits: Option<Ceiling>,
-    /// Plain HTTP listen address for git webhooks [default: disabled]
+    /// Plain HTTP listen address for git and registry webhooks [default: disabled]
     #[arg(long, value_name = "HOST:PORT")]
     pub(super) webhooks: Option<String>,
     /// File outside the data directory whose 32 or more random characters encrypt the secret keys

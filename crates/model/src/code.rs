@@ -139,6 +139,8 @@ codes! {
         BadNetwork = "K0150", "Conflicting network setting or alias";
         /// A warning: objects will behave differently once the cluster is upgraded.
         UpgradeChange = "K0151", "Behaviour changes with the upgrade";
+        /// A warning: an image with `track` cannot be updated, or its update waits.
+        ImageNotUpdated = "K0155", "Tracked image not updated";
     }
     Requests {
         /// The state has changed since the plan was made.
@@ -256,6 +258,7 @@ impl Code {
                 | Self::VolumeLeft
                 | Self::OlderNotPromoted
                 | Self::UpgradeChange
+                | Self::ImageNotUpdated
         )
     }
 

@@ -196,6 +196,10 @@ features! {
     HostPlanning = 5, before: "its framework waits, because older members cannot load it";
     /// An Environment without `may` has the Route grants of the source that declares it.
     InheritedRouteGrants = 5, before: "it has none";
+    /// A namespace requires signed images.
+    ImageKeys = 5, before: "`security.imageKeys` is rejected";
+    /// The leader commits new versions of tracked images, and a source has warnings about them.
+    ImageUpdates = 5, before: "`track` has no effect, because such a warning would be an error";
     /// `publish` filters the ports of a task in its node's network.
     PortFilters = 5, before: "the template is rejected";
     /// Generations are grouped into releases, which a rollback restores.

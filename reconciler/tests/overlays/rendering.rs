@@ -257,6 +257,34 @@ fn an_image_gets_another_version_and_an_unused_one_is_an_error() {
 }
 
 #[test]
+fn a_tag_and_a_digest_are_both_set_and_an_unusable_track_is_an_error_at_its_line() {
+    let with = |entry: &str| {
+        let base = document("Service", "a", "run: {command: a, env: {image: web}}");
+        let over = overlay("prod", &format!("bases: [base]\nimages:\n- {entry}"));
+        Repo::with(&[("base/a.yaml", &base), ("prod.yaml", &over)]).load(Some("prod"))
+    };
+    let digest = Digest::of(b"");
+    let both = with(&format!(
+        "{{name: web, tag: v1, digest: '{digest}', track: {{semver: ^1}}}}"
+    ));
+    let image = &manifest(&both)["spec"]["run"]["env"]["image"];
+    assert_eq!(*image, format!("web:v1@{digest}"));
+    for (fields, expected) in [
+        ("", "neither"),
+        ("track: {semver: ^1}", "needs `tag`"),
+        ("tag: v1, track: {semver: '1.2'}", "ambiguous"),
+        ("tag: v1, track: {pattern: 'main-*'}", "not a wildcard"),
+        ("tag: $(vars.v), track: {semver: ^1}", "variables"),
+        ("tag: v1, digest: abc, track: {semver: ^1}", "not a digest"),
+    ] {
+        let desired = with(&format!("{{name: web, {fields}}}"));
+        let fault = only_fault(&desired, Code::BadOverlay);
+        assert!(fault.message.contains(expected), "{fault:?}");
+        assert_eq!(places(fault), ["prod.yaml:7"]);
+    }
+}
+
+#[test]
 fn a_base_that_has_not_changed_still_has_its_image() {
     let base = document("Service", "a", "run: {command: a, env: {image: web}}");
     let over = overlay("prod", "bases: [base]\nimages: [{name: web, tag: new}]");

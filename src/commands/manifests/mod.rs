@@ -4,6 +4,8 @@ pub(crate) mod apply;
 pub(crate) mod comment;
 pub(crate) mod explain;
 mod explain_code;
+pub(crate) mod image;
+mod image_git;
 pub(crate) mod import;
 pub(crate) mod init;
 pub(crate) mod local;

@@ -64,7 +64,7 @@ pub(crate) struct Dev {
     /// Time window in which the prune guard counts deletions
     #[arg(long, default_value = "1h", value_name = "DURATION")]
     pub(crate) prune_window: Millis,
-    /// Local listen address for git webhooks [default: disabled]
+    /// Local listen address for git and registry webhooks [default: disabled]
     #[arg(long, value_name = "HOST:PORT")]
     pub(crate) webhooks: Option<String>,
     /// Data directory, which is locked and tied to one repository

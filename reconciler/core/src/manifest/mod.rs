@@ -57,10 +57,12 @@ pub(crate) use loading::objects::changed_keys;
 pub use loading::pending_kinds::WaitingObject;
 pub use loading::referenced_files::ReferencedFiles;
 pub use loading::resolve::{FileReference, resolve};
+pub use overlay::{ImageEditError, ImageReference, ImageReferenceError, image_name, set_image};
 pub use overlay::{
     Bindings, InstanceFile, Layout, ManifestListing, ManifestTree, OVERLAY, OverlaySelector,
     Parameters, Percentage, amended, is_within,
 };
+pub use overlay::{NoTag, OverlayImages, TagPolicy, TrackedImage};
 pub use pointer::join as pointer_join;
 pub use policy::{Policies, denials};
 pub use scale::scaled;

@@ -22,8 +22,15 @@ struct Alternative {
     excluded: Vec<VersionReq>,
 }
 
+/// The version that a tag names, with an optional `v` and without build metadata.
+pub(crate) fn version_of(tag: &str) -> Option<Version> {
+    let mut version = Version::parse(tag.strip_prefix('v').unwrap_or(tag)).ok()?;
+    version.build = BuildMetadata::EMPTY;
+    Some(version)
+}
+
 impl VersionRange {
-    pub(super) fn parse(text: &str) -> Result<Self, FieldViolation> {
+    pub(crate) fn parse(text: &str) -> Result<Self, FieldViolation> {
         let alternatives: Result<_, String> = text.split("||").map(Alternative::parse).collect();
         let alternatives = alternatives.map_err(|why| {
             let hint = "write `>=1.2 <2`, `^1.2`, `~1.2.3`, `1.x` or `=1.2.3`";
@@ -31,6 +38,10 @@ impl VersionRange {
         })?;
         let text = text.split_whitespace().collect::<Vec<_>>().join(" ");
         Ok(Self { text, alternatives })
+    }
+
+    pub(crate) fn contains(&self, version: &Version) -> bool {
+        self.alternatives.iter().any(|it| it.matches(version))
     }
 
     /// The first of the [highest tags](Self::all_highest).
@@ -42,10 +53,8 @@ impl VersionRange {
     /// leading `v` or in build metadata.
     pub fn all_highest<'a>(&self, tags: impl Iterator<Item = &'a str>) -> Vec<&'a str> {
         let matching = tags.filter_map(|tag| {
-            let mut version = Version::parse(tag.strip_prefix('v').unwrap_or(tag)).ok()?;
-            version.build = BuildMetadata::EMPTY;
-            let matches = self.alternatives.iter().any(|it| it.matches(&version));
-            matches.then_some((version, tag))
+            let version = version_of(tag)?;
+            self.contains(&version).then_some((version, tag))
         });
         let matching: Vec<_> = matching.collect();
         let highest = matching.iter().map(|(version, _)| version).max();

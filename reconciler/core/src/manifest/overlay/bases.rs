@@ -221,7 +221,7 @@ pub fn is_within(path: &str, ancestor: &str) -> bool {
 }
 
 /// Resolves a path relative to a file's directory, including `.` and `..`.
-fn resolve_relative(file: &str, written: &str) -> Option<String> {
+pub(super) fn resolve_relative(file: &str, written: &str) -> Option<String> {
     if written.is_empty() || written.starts_with('/') || written.contains(['\\', '\0']) {
         return None;
     }

@@ -8,6 +8,8 @@ use kelson_model::source::Fault;
 use serde_json::{Value, json};
 
 use super::bases::ManifestListing;
+use super::image::image_schema;
+use super::image_tracking::check_images;
 use crate::manifest::diagnostics::error::SpanError;
 use crate::manifest::diagnostics::suggestions::nearest;
 use crate::manifest::schema::kinds::Kinds;
@@ -72,17 +74,6 @@ pub(crate) fn overlay_schema() -> Value {
             },
         },
     });
-    let image = json!({
-        "type": "object",
-        "additionalProperties": false,
-        "required": ["name"],
-        "oneOf": [{"required": ["tag"]}, {"required": ["digest"]}],
-        "properties": {
-            "name": text("Image name without tag or digest. At least one object must use it."),
-            "tag": text("Sets the image to NAME:TAG."),
-            "digest": text("Sets the image to NAME@DIGEST."),
-        },
-    });
     json!({
         "title": OVERLAY,
         "description": "Customizes base manifests. It and its bases take effect only when an Environment or Source refers to it, or with deploy: true.",
@@ -102,7 +93,7 @@ pub(crate) fn overlay_schema() -> Value {
             "vars": super::vars_schema("Values for $(vars.NAME) in the bases and this file."),
             "images": {
                 "description": "Version overrides for fields named image, applied before patches.",
-                "type": "array", "maxItems": 256, "items": image,
+                "type": "array", "maxItems": 256, "items": image_schema(),
             },
             "namespace": text("Overrides the namespace of all objects."),
             "labels": labels("Labels for all its objects."),
@@ -173,6 +164,10 @@ impl Overlay {
                     let hint = "use spec.namespace and spec.labels to set them on its objects";
                     SpanError::at_key(Code::BadOverlay, metadata, entry, message, hint)
                 }));
+                // A value that the schema rejects needs no second error.
+                if overlay.faults.is_empty() {
+                    errors.extend(check_images(document));
+                }
                 overlay.document = Some(document.clone());
             }
             [_, second, ..] => errors.push(SpanError::new(

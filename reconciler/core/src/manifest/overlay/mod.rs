@@ -8,7 +8,7 @@
 //! `claims` separates bases from plain manifests. `layers` maps a value back to its file.
 //! `contribution` is the cached result per file, so that only bases in the working set are
 //! rendered. `amend` writes manual changes back to an overlay. `parameters` applies the namespace
-//! and variables of an Environment, and those of an `instance_file`.
+//! and variables of an Environment, and those of an `instance_file`. `image_edit` sets a version.
 
 mod amend;
 mod base_detection;
@@ -16,6 +16,9 @@ mod bases;
 mod contribution;
 mod declaration;
 mod image;
+mod image_edit;
+mod image_reference;
+mod image_tracking;
 mod instance_file;
 mod layers;
 mod parameters;
@@ -23,6 +26,7 @@ mod patch;
 mod percentage;
 mod render;
 mod select;
+mod tag_policy;
 mod variable_uses;
 mod variables;
 
@@ -33,9 +37,13 @@ pub use contribution::Layout;
 pub(crate) use contribution::{Contribution, Contributions, UsageMark};
 pub use declaration::OVERLAY;
 pub(crate) use declaration::{Overlay, overlay_schema};
+pub use image_edit::{ImageEditError, set_image};
+pub use image_reference::{ImageReference, ImageReferenceError, image_name};
+pub use image_tracking::{OverlayImages, TrackedImage};
 pub use instance_file::InstanceFile;
 pub(crate) use instance_file::{labels_schema, vars_schema};
 pub(crate) use layers::Layers;
 pub use parameters::{Bindings, Parameters};
 pub use percentage::Percentage;
 pub use select::OverlaySelector;
+pub use tag_policy::{NoTag, TagPolicy};
