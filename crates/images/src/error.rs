@@ -76,6 +76,11 @@ impl Error {
         self.kind
     }
 
+    /// The pause that the server has asked for.
+    pub fn retry_after(&self) -> Option<Duration> {
+        self.retry_after
+    }
+
     /// Whether the same request may succeed later without any change by the user.
     pub fn is_transient(&self) -> bool {
         use ErrorKind::{Truncated, Unavailable, Unreachable};

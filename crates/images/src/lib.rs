@@ -1,8 +1,8 @@
 //! Container images and artifacts: registries, downloads and the cache of a node.
 //!
-//! The kernel uses [`Registries`] to resolve tags and to download scheduler components. An agent
-//! has one [`Store`], which turns an image into overlayfs lower directories. This crate mounts
-//! nothing and starts no process.
+//! The kernel uses [`Registries`] to list and resolve tags, to verify signatures and to download
+//! scheduler components. An agent has one [`Store`], which turns an image into overlayfs lower
+//! directories. This crate mounts nothing and starts no process.
 //!
 //! References, manifests and configurations are parsed by `oci-client` and `oci-spec`. Requests go
 //! through `http.rs`: the client of `oci-client` buffers manifests and tokens without a limit and

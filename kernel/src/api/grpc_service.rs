@@ -129,6 +129,9 @@ pub(crate) async fn submit(
             "a client name must be 1 to 64 bytes",
         ));
     }
+    if let Some(refusal) = kernel.signature_refusal(who, &submission.request).await {
+        return Ok(Answer::Refused(refusal));
+    }
     let reply = kernel
         .submit_with(who, submission, on_denial)
         .await

@@ -3,6 +3,7 @@
 mod keep_warm;
 mod prefetch;
 mod resolve;
+mod signatures;
 
 pub(crate) use keep_warm::run_keep_warm;
 pub(crate) use resolve::{pins_of, tags_of};

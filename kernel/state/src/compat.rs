@@ -58,6 +58,11 @@ pub(crate) fn check_namespace_fields(version: u32, spec: &Spec) -> Result<(), St
         ("/security", "security", Feature::TaskSecurity),
         ("/network", "network", Feature::NetworkPolicy),
         ("/security/grants", "/security/grants", Feature::Grants),
+        (
+            "/security/imageKeys",
+            "/security/imageKeys",
+            Feature::ImageKeys,
+        ),
         ("/maxLimits", "/maxLimits", Feature::Limits),
     ] {
         if !feature.is_in(version) && spec.pointer(pointer).is_some() {

@@ -1,4 +1,4 @@
-//! Pins image tags to digests, and finds the objects that must wait for a download.
+//! Pins image tags to digests, and finds the objects that wait for a signature or a download.
 //!
 //! *Guarantees*: pins live only in the kernel's generations, so they survive restarts and leader
 //! changes. A workload's tag is looked up only if no retained generation has the same `run`. An
@@ -6,6 +6,7 @@
 //! scans all pins.
 
 mod hooks;
+mod signatures;
 
 use std::cell::LazyCell;
 use std::collections::{BTreeMap, BTreeSet};
@@ -13,11 +14,12 @@ use std::sync::Arc;
 
 use kelson_model::code::Code;
 use kelson_model::id::Digest;
-use kelson_model::image_pins::{Delay, IMAGE_DIGEST, ImageQuery, TagUse};
+use kelson_model::image_pins::{Delay, IMAGE_DIGEST, ImageQuery, TagUse, images_of};
 use kelson_model::lifecycle::Hook;
 use kelson_model::object::{Lifecycle, ObjectKey};
 use kelson_model::source::Fault;
 use kelson_model::spec::Spec;
+use kelson_model::task_security::KeyRule;
 use serde_json::{Value, json};
 
 use self::hooks::{Pin, Release};
@@ -32,6 +34,14 @@ use crate::observed::{Observed, ObservedObject};
 pub trait Downloads {
     /// The digest of a tag that `object` uses.
     fn digest(&mut self, object: &LoadedObject, query: &ImageQuery) -> Result<Digest, Delay>;
+
+    /// Whether an image of `object`, which `query` names by digest, has a signature for each rule.
+    fn verified(
+        &mut self,
+        object: &LoadedObject,
+        query: &ImageQuery,
+        rules: &[KeyRule],
+    ) -> Result<(), Delay>;
 
     /// Whether everything that `spec` needs is downloaded. `live` differs from the key of `object`
     /// during a rename.
@@ -117,7 +127,10 @@ impl Pinning {
         }
         for (object, live, result) in results {
             let key = &object.desired.key;
-            let result = result.and_then(|()| prefetch(&object, live, kinds, downloads));
+            let rules = signatures::key_rules(&key.namespace, loaded, observed);
+            let result = result
+                .and_then(|()| signatures::verify(&object, live, &rules, kinds, downloads))
+                .and_then(|()| prefetch(&object, live, kinds, downloads));
             let is_settled = |it: &ObservedObject| {
                 it.key == *key && *it.accepted_spec() == effective(&object, live)
             };
@@ -283,21 +296,8 @@ pub fn needs_pull(kind: &str, before: &Spec, after: &Spec, kinds: &Kinds) -> boo
 /// The images of a specification, by digest where they are pinned.
 pub fn pinned_images(kind: &str, spec: &Spec, kinds: &Kinds) -> Vec<ImageQuery> {
     let spec = spec.value();
-    let image = |program: &String| {
-        let run = spec.pointer(&format!("{program}/run"))?;
-        let mut query = ImageQuery::from_run(run)?;
-        if let Some(Value::String(digest)) = run.get(IMAGE_DIGEST)
-            && !query.image.contains('@')
-        {
-            query.image = format!("{}@{digest}", query.image);
-        }
-        Some(query)
-    };
-    kinds
-        .programs(kind, &spec)
-        .iter()
-        .filter_map(image)
-        .collect()
+    let images = images_of(&spec, &kinds.programs(kind, &spec));
+    images.into_iter().map(|it| it.1).collect()
 }
 
 fn prefetch(

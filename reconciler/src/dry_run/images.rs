@@ -6,6 +6,7 @@ use kelson_model::id::Digest;
 use kelson_model::image_pins::{Delay, ImageQuery, Resolution, ResolveRequest};
 use kelson_model::object::{Namespace, ObjectKey};
 use kelson_model::spec::Spec;
+use kelson_model::task_security::KeyRule;
 use kelson_reconciler_core::manifest::{Kinds, LoadedObject};
 use kelson_reconciler_core::pinning::{Downloads, Pinning, pinned_images};
 
@@ -38,6 +39,19 @@ impl Downloads for Answers<'_> {
                     query.image
                 )))
             }
+        }
+    }
+
+    /// The kernel checks its own rules with each lookup, so it misses those that are only planned.
+    fn verified(
+        &mut self,
+        object: &LoadedObject,
+        query: &ImageQuery,
+        _: &[KeyRule],
+    ) -> Result<(), Delay> {
+        match self.digest(object, query) {
+            Err(delay) if delay.is_failure => Err(delay),
+            Ok(_) | Err(_) => Ok(()),
         }
     }
 

@@ -12,6 +12,7 @@ use kelson_model::image_pins::{Delay, ImageQuery, SecretFiles};
 use kelson_model::object::{Namespace, ObjectKey};
 use kelson_model::source::SourceRecord;
 use kelson_model::spec::Spec;
+use kelson_model::task_security::KeyRule;
 use kelson_reconciler_core::manifest::{LoadedCommit, LoadedObject};
 use kelson_reconciler_core::pinning::{Downloads, Pinning};
 use kelson_reconciler_core::plan::Plan;
@@ -27,7 +28,8 @@ const LOOKUPS_PER_REGISTRY: usize = 8;
 /// Shorter than the time after which agents and the kernel collect unused content.
 const REFRESH: Duration = Duration::from_secs(300);
 
-type Lookup = (Revision, Namespace, ImageQuery);
+/// A tag to resolve or, with rules, a digest to verify.
+type Lookup = (Revision, Namespace, ImageQuery, Vec<KeyRule>);
 /// An object, and the digest of its new specification.
 type Prefetch = (ObjectKey, Digest);
 
@@ -75,7 +77,8 @@ impl Images {
         let current = [record.applied.as_ref(), record.observed.as_ref()];
         self.wanted.retain(|it, _| current.contains(&Some(it)));
         let mut pinned = self.update(revision, &desired, mirror);
-        if self.start_lookups(revision) {
+        // Signatures are verified once the tags are resolved.
+        while self.start_lookups(revision) {
             for job in self.lookups.values_mut() {
                 job.wait_initial().await;
             }
@@ -145,11 +148,14 @@ impl Images {
                 Arc::clone(limit),
             );
             let job = Job::start(&self.changed, None, move |_| {
-                let (port, (_, namespace, query), secrets, limit) = inputs.clone();
+                let (port, (_, namespace, query, rules), secrets, limit) = inputs.clone();
                 async move {
                     let _turn = limit.acquire().await;
-                    port.resolve(&namespace, &query, &secrets.read().await?)
-                        .await
+                    let files = secrets.read().await?;
+                    match rules.is_empty() {
+                        true => port.resolve(&namespace, &query, &files).await,
+                        false => port.verify(&namespace, &query, &files, &rules).await,
+                    }
                 }
             });
             self.lookups.insert(key.clone(), job);
@@ -206,23 +212,39 @@ impl JobResolver<'_> {
             paths: paths.collect(),
         }
     }
-}
 
-impl Downloads for JobResolver<'_> {
-    fn digest(&mut self, object: &LoadedObject, query: &ImageQuery) -> Result<Digest, Delay> {
+    fn look_up(
+        &mut self,
+        object: &LoadedObject,
+        query: &ImageQuery,
+        rules: &[KeyRule],
+        activity: &str,
+    ) -> Result<Digest, Delay> {
         let key = (
             self.revision.clone(),
             object.desired.key.namespace.clone(),
             query.clone(),
+            rules.to_vec(),
         );
         let status = self.images.lookups.get(&key).and_then(Job::status);
         self.wanted.lookups.insert(key, self.secrets(object));
-        status.unwrap_or_else(|| {
-            Err(Delay::transient(format!(
-                "resolving image \"{}\"",
-                query.image
-            )))
-        })
+        let image = &query.image;
+        status.unwrap_or_else(|| Err(Delay::transient(format!("{activity} image \"{image}\""))))
+    }
+}
+
+impl Downloads for JobResolver<'_> {
+    fn digest(&mut self, object: &LoadedObject, query: &ImageQuery) -> Result<Digest, Delay> {
+        self.look_up(object, query, &[], "resolving")
+    }
+
+    fn verified(
+        &mut self,
+        object: &LoadedObject,
+        query: &ImageQuery,
+        rules: &[KeyRule],
+    ) -> Result<(), Delay> {
+        self.look_up(object, query, rules, "verifying").map(drop)
     }
 
     fn prefetched(

@@ -5,6 +5,7 @@ use kelson_model::id::Digest;
 use kelson_model::image_pins::{Delay, ImageQuery, SecretFiles};
 use kelson_model::object::{Namespace, ObjectKey};
 use kelson_model::spec::Spec;
+use kelson_model::task_security::KeyRule;
 
 /// Receives the progress of a download, as a sentence.
 pub type OnProgress<'a> = &'a (dyn Fn(String) + Send + Sync);
@@ -17,6 +18,15 @@ pub trait ImagePort: Send + Sync + 'static {
         namespace: &'a Namespace,
         query: &'a ImageQuery,
         files: &'a SecretFiles,
+    ) -> BoxFuture<'a, Result<Digest, Delay>>;
+
+    /// Checks that an image, named by digest, has a signature for each rule. Returns the digest.
+    fn verify<'a>(
+        &'a self,
+        namespace: &'a Namespace,
+        query: &'a ImageQuery,
+        files: &'a SecretFiles,
+        rules: &'a [KeyRule],
     ) -> BoxFuture<'a, Result<Digest, Delay>>;
 
     /// Downloads what an object needs for `spec`: images and artifacts to the agents that run it,
@@ -41,6 +51,16 @@ impl ImagePort for Offline {
         _: &'a Namespace,
         _: &'a ImageQuery,
         _: &'a SecretFiles,
+    ) -> BoxFuture<'a, Result<Digest, Delay>> {
+        Box::pin(async { Err(Delay::failure(OFFLINE)) })
+    }
+
+    fn verify<'a>(
+        &'a self,
+        _: &'a Namespace,
+        _: &'a ImageQuery,
+        _: &'a SecretFiles,
+        _: &'a [KeyRule],
     ) -> BoxFuture<'a, Result<Digest, Delay>> {
         Box::pin(async { Err(Delay::failure(OFFLINE)) })
     }

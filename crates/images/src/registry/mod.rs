@@ -7,3 +7,5 @@ pub(crate) mod layout;
 pub(crate) mod manifest;
 pub(crate) mod session;
 pub(crate) mod settings;
+mod signatures;
+mod tags;

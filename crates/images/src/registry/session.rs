@@ -12,7 +12,7 @@ use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
 use http_auth::ChallengeRef;
 use kelson_model::id::Digest;
-use kelson_trust::Redactor;
+use kelson_trust::{Redactor, read_up_to, root_cause};
 use oci_client::Reference;
 use oci_client::manifest::{
     IMAGE_MANIFEST_LIST_MEDIA_TYPE, IMAGE_MANIFEST_MEDIA_TYPE, OCI_IMAGE_INDEX_MEDIA_TYPE,
@@ -29,6 +29,8 @@ use crate::http;
 
 /// The limit of a manifest, an image configuration or a token.
 pub(super) const DOCUMENT: Size = Size::AtMost(4 << 20);
+/// Some registries ignore the requested size of a page, and add details about each entry.
+const MAX_PAGE_BYTES: usize = 32 << 20;
 const ACCEPTED: [&str; 5] = [
     OCI_IMAGE_INDEX_MEDIA_TYPE,
     OCI_IMAGE_MEDIA_TYPE,
@@ -53,6 +55,19 @@ fn authorized(request: RequestBuilder, authorization: &Login) -> RequestBuilder 
         Login::Password(user, password) => request.basic_auth(user, Some(password)),
         Login::Bearer(token) => request.bearer_auth(token),
     }
+}
+
+/// The query of the link with `rel="next"`, without the `ns` that each request to a mirror has.
+fn next_query(response: &Response) -> Option<String> {
+    let headers = response.headers().get_all(header::LINK).into_iter();
+    let links = headers.filter_map(|it| it.to_str().ok());
+    let mut links = links.flat_map(|it| it.split('<').filter_map(|link| link.split_once('>')));
+    let (target, _) = links.find(|(_, parameters)| {
+        let parameters = parameters.replace(['"', ' '], "");
+        parameters.contains("rel=next")
+    })?;
+    let pairs = target.split_once('?')?.1.split('&');
+    Some(Vec::from_iter(pairs.filter(|it| !it.starts_with("ns="))).join("&"))
 }
 
 impl Session {
@@ -132,6 +147,34 @@ impl Session {
         Ok(manifest)
     }
 
+    /// A manifest or an index, by its tag or digest, which is not checked.
+    pub(super) async fn manifest(&self, name: &str) -> Result<Vec<u8>, Error> {
+        self.body(format!("manifests/{name}"), DOCUMENT, None)
+            .collect()
+            .await
+    }
+
+    /// One page of a list, and the query of the next. The rest of a link is ignored, so that it
+    /// cannot lead the credentials elsewhere.
+    pub(super) async fn page(
+        &self,
+        path: &str,
+        query: &str,
+    ) -> Result<(Vec<u8>, Option<String>), Error> {
+        let response = self
+            .send(Method::GET, &format!("{path}?{query}"), 0)
+            .await?;
+        let mut response = self.successful(response).await?;
+        let next = next_query(&response);
+        let body = read_up_to(&mut response, MAX_PAGE_BYTES).await;
+        let body = body.map_err(|error| Error::new(ErrorKind::Truncated, root_cause(error)))?;
+        if body.len() > MAX_PAGE_BYTES {
+            let message = format!("{} sent more than {MAX_PAGE_BYTES} bytes", self.host());
+            return Err(Error::new(ErrorKind::TooLarge, message));
+        }
+        Ok((body, next))
+    }
+
     pub(super) async fn read_blob(&self, digest: &Digest, size: Size) -> Result<Vec<u8>, Error> {
         self.blob(digest, size).collect().await
     }
@@ -166,7 +209,12 @@ impl Session {
             return super::layout::get(layout.clone(), &self.repository, path).await;
         }
         let mut url = self.server.clone();
+        let (path, query) = path.split_once('?').unwrap_or((path, ""));
         url.set_path(&format!("/v2/{}/{path}", self.repository));
+        if !query.is_empty() {
+            let both = Vec::from_iter(self.server.query().into_iter().chain([query]));
+            url.set_query(Some(&both.join("&")));
+        }
         let build = |url: &Url, authorization: &Login| {
             let request =
                 http::from_offset(self.client.request(method.clone(), url.clone()), offset);

@@ -10,3 +10,5 @@ mod layers;
 mod layout;
 mod protocol;
 mod real_registry;
+mod signatures;
+mod tags;

@@ -29,6 +29,28 @@ pub struct TaskSecurity {
     /// The privileges that containers may ask for.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub grants: Option<Grants>,
+    /// Public keys in PEM. If there are any, one of them must have signed each new image.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub image_keys: Vec<String>,
+}
+
+/// The `imageKeys` of one namespace.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub struct KeyRule {
+    /// The namespace that has the rule.
+    pub namespace: String,
+    /// Public keys in PEM, of which one must have signed an image.
+    pub keys: Vec<String>,
+}
+
+/// The base64 text of a single public key in PEM, without white space.
+pub fn public_key_body(pem: &str) -> Option<String> {
+    let body = pem.trim().strip_prefix("-----BEGIN PUBLIC KEY-----")?;
+    let body = body.strip_suffix("-----END PUBLIC KEY-----")?;
+    let body: String = body.split_whitespace().collect();
+    let is_base64 = |c: char| c.is_ascii_alphanumeric() || "+/=".contains(c);
+    (!body.is_empty() && body.len().is_multiple_of(4) && body.chars().all(is_base64))
+        .then_some(body)
 }
 
 /// A rule that a template breaks.
@@ -56,6 +78,14 @@ impl TaskSecurity {
         self.allow_root == Some(false)
     }
 
+    /// The signatures that these rules, which are those of `namespace`, require.
+    pub fn key_rule(&self, namespace: &str) -> Option<KeyRule> {
+        (!self.image_keys.is_empty()).then(|| KeyRule {
+            namespace: namespace.to_owned(),
+            keys: self.image_keys.clone(),
+        })
+    }
+
     /// Whether paths of the node are off limits.
     pub fn forbids_host_paths(&self) -> bool {
         !self
@@ -69,6 +99,7 @@ impl TaskSecurity {
         const ROOT: &str = "forbids running as root (security.allowRoot)";
         const NETWORK: &str = "forbids host networking (security.allowHostNetwork)";
         const PATHS: &str = "forbids access to host paths (security.allowHostPaths)";
+        const SIGNED: &str = "requires signed images (security.imageKeys)";
         const CLIENTS: &str = "restricts its tasks (security), and pip and conda run package code as the agent's user";
 
         let mut found = Vec::new();
@@ -107,6 +138,13 @@ impl TaskSecurity {
             }
         }
         for (at, run) in programs(template) {
+            if !self.image_keys.is_empty() && run.image.is_none() {
+                report(
+                    &format!("{at}/image"),
+                    SIGNED,
+                    "use `run.image`: a process has no signature",
+                );
+            }
             // Without a user, an unconfined process has the agent's, which may be root.
             if self.forbids_root() && template.user_of(run).map_or(is_unconfined, is_root) {
                 report(

@@ -7,6 +7,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
 use crate::id::{Digest, Digester};
+use crate::quantity::Millis;
 use crate::secret::SECRET_REF;
 
 /// The field of `run` that holds the digest.
@@ -42,6 +43,37 @@ impl ImageQuery {
             secret: text(&format!("/pullSecret/{SECRET_REF}")).map(str::to_owned),
             secret_digest: text("/pullSecret/digest").and_then(|it| it.parse().ok()),
         })
+    }
+}
+
+/// The images of a specification, by digest where they are pinned, each with the JSON pointer of
+/// its field. `programs` has the pointers of its templates and init steps.
+pub fn images_of(spec: &Value, programs: &[String]) -> Vec<(String, ImageQuery)> {
+    let image = |program: &String| {
+        let run = spec.pointer(&format!("{program}/run"))?;
+        let mut query = ImageQuery::from_run(run)?;
+        if let Some(Value::String(digest)) = run.get(IMAGE_DIGEST)
+            && !query.image.contains('@')
+        {
+            query.image = format!("{}@{digest}", query.image);
+        }
+        Some((format!("{program}/run/image"), query))
+    };
+    programs.iter().filter_map(image).collect()
+}
+
+/// A failed request to a registry.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct RegistryFailure {
+    /// What went wrong.
+    pub delay: Delay,
+    /// How long an overloaded or rate-limited registry should get no further request.
+    pub pause: Option<Millis>,
+}
+
+impl From<Delay> for RegistryFailure {
+    fn from(delay: Delay) -> Self {
+        Self { delay, pause: None }
     }
 }
 

@@ -86,7 +86,7 @@ pub(crate) async fn resolve(
     reply(resolve_as(&kernel, &who, &namespace, request).await)
 }
 
-/// Resolves a tag as far as the caller's role allows.
+/// Resolves a tag as far as the caller's role allows, and verifies any required signature.
 pub(crate) async fn resolve_as(
     kernel: &Kernel,
     who: &Requester,
@@ -104,8 +104,17 @@ pub(crate) async fn resolve_as(
         )));
     }
     let _permit = LOOKUPS.for_namespace(namespace).acquire_owned().await;
-    let resolved = kernel.resolve_image(namespace, &query, &files).await;
-    resolved.map_or_else(Resolution::Unresolved, Resolution::Digest)
+    let mut resolved = kernel.resolve_image(namespace, &query, &files).await;
+    let rules = kernel.key_rules(namespace);
+    if let Ok(digest) = &resolved
+        && !rules.is_empty()
+    {
+        let tagged = query.image.split('@').next().unwrap_or_default();
+        let image = format!("{tagged}@{digest}");
+        let query = ImageQuery { image, ..query };
+        resolved = kernel.verify_image(namespace, &query, &files, &rules).await;
+    }
+    resolved.map_or_else(|it| Resolution::Unresolved(it.delay), Resolution::Digest)
 }
 
 /// Whether an object of the namespace already uses this registry, with the same secret.

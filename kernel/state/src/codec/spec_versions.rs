@@ -150,6 +150,7 @@ fn check(state: &State, key: &ObjectKey, spec: &Value) -> Result<(), Refusal> {
     }
     for (kind, field, feature) in [
         (NAMESPACE, "/security/grants", Feature::Grants),
+        (NAMESPACE, "/security/imageKeys", Feature::ImageKeys),
         (CLUSTER, "/backup", Feature::Backups),
         (NAMESPACE, "/maxLimits", Feature::Limits),
         ("AgentPool", "/ingress/acme/profile", Feature::AcmeProfiles),

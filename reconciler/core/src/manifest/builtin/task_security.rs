@@ -9,11 +9,12 @@ use kelson_model::declared::Tenancy;
 use kelson_model::grants::missing_grants;
 use kelson_model::namespace::{NamespaceSpec, declared_namespace};
 use kelson_model::object::{Namespace, ObjectKey};
+use kelson_model::source::Fault;
 use kelson_model::spec::Spec;
-use kelson_model::task_security::TaskSecurity;
+use kelson_model::task_security::{TaskSecurity, public_key_body};
 use serde_json::{Value, json};
 
-use crate::manifest::loading::commit::{LoadedCommit, diagnostic_at};
+use crate::manifest::loading::commit::{LoadedCommit, LoadedObject, diagnostic_at};
 use crate::manifest::schema::kinds::Kinds;
 
 pub(super) fn schema() -> Value {
@@ -40,6 +41,11 @@ pub(super) fn schema() -> Value {
                     "sysctls": names("Unsafe sysctls, such as net.core.somaxconn.", "^[a-z0-9_.-]*\\*?$"),
                     "devices": names("Devices or their directories, such as /dev/dri.", "^/dev"),
                 },
+            },
+            "imageKeys": {
+                "description": "Public keys in PEM, as in cosign.pub. One of them must have signed each new image, and processes are rejected. Default: no signature is required.",
+                "type": "array", "minItems": 1, "maxItems": 16,
+                "items": {"type": "string", "maxLength": 4096},
             },
             "allowRoot": flag("If false, no program runs as user 0, and processes without a sandbox must set `run.user`. Default: true."),
             "allowHostNetwork": flag("If false, only containers with a private network can run. Default: true."),
@@ -73,6 +79,7 @@ pub fn check_security(
     let mut faults = Vec::new();
     for object in loaded.objects.iter() {
         let key = &object.desired.key;
+        faults.extend(key_errors(object));
         let rules: Vec<_> = key
             .namespace
             .ancestors()
@@ -129,6 +136,28 @@ pub fn check_security(
     }
     loaded.reject(faults);
     loaded
+}
+
+/// The errors in the `imageKeys` of a Namespace.
+fn key_errors(object: &LoadedObject) -> Vec<Fault> {
+    let rules = security_rules(&object.desired.key, &object.desired.spec);
+    let keys = rules.map(|it| it.1.image_keys).unwrap_or_default();
+    let numbered = keys.iter().enumerate();
+    let invalid = numbered.filter(|(_, key)| public_key_body(key).is_none());
+    let error = |(index, key): (usize, &String)| {
+        let hint = match key.contains("PRIVATE KEY") {
+            true => "use cosign.pub; replace this private key if it was committed",
+            false => "paste one whole cosign.pub, from BEGIN PUBLIC KEY to END PUBLIC KEY",
+        };
+        diagnostic_at(
+            object,
+            &format!("/spec/security/imageKeys/{index}"),
+            Code::BadValue,
+            "this is not a public key in PEM".to_owned(),
+            hint.to_owned(),
+        )
+    };
+    invalid.map(error).collect()
 }
 
 /// Rejects the workloads that access their node's files without a grant of their source.

@@ -65,6 +65,7 @@ fn protections(kind: &str, spec: &Value, kinds: &Kinds) -> BTreeSet<String> {
             );
             add(rules.forbids_root(), "`security.allowRoot`");
             add(rules.forbids_host_paths(), "`security.allowHostPaths`");
+            add(!rules.image_keys.is_empty(), "`security.imageKeys`");
             let forbids_network = rules.allow_host_network == Some(false);
             add(forbids_network, "`security.allowHostNetwork`");
             let limits = spec.get("limit").and_then(Value::as_object);
