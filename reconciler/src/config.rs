@@ -1,5 +1,6 @@
 //! The configuration of a sync loop and the callbacks that its host provides.
 
+use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
@@ -8,6 +9,7 @@ use kelson_model::config::ReceiverFailure;
 use kelson_model::id::Revision;
 use kelson_model::prune_guard;
 use kelson_model::quantity::Millis;
+use kelson_model::source::Fault;
 use tokio::sync::watch;
 
 use crate::images::port::{ImagePort, Offline};
@@ -75,6 +77,9 @@ pub type OnHeartbeat = Arc<dyn Fn(&str, Duration) + Send + Sync>;
 /// Reports whether a source has applied a revision, within the kernel's retained history.
 pub type HasApplied = Arc<dyn Fn(&Revision) -> bool + Send + Sync>;
 
+/// The image updater's warnings, by source.
+pub type ImageWarnings = watch::Receiver<BTreeMap<String, Vec<Fault>>>;
+
 /// The dependencies and callbacks that the host process provides.
 #[derive(Clone)]
 pub struct ReconcilerHooks {
@@ -92,6 +97,8 @@ pub struct ReconcilerHooks {
     pub compare_options: CompareOptions,
     /// The failing receivers of all sources. A loop reports those of its own as warnings.
     pub receiver_failures: watch::Receiver<Vec<ReceiverFailure>>,
+    /// Why tracked images are not updated, by source. A loop reports its own as warnings.
+    pub image_warnings: ImageWarnings,
 }
 
 impl Default for ReconcilerHooks {
@@ -104,6 +111,7 @@ impl Default for ReconcilerHooks {
             images: Arc::new(Offline),
             compare_options: |_, _| Vec::new(),
             receiver_failures: watch::channel(Vec::new()).1,
+            image_warnings: watch::channel(BTreeMap::new()).1,
         }
     }
 }

@@ -20,7 +20,7 @@
 //!
 //! `fleet/` replaces step 3 for an Environment with `each`, whose objects are its instances.
 //! `dry_run/` runs steps 3 and 4 for `kelson validate` and `kelson plan`. [`browse`] reads
-//! commits, diffs and plans for the HTTP API.
+//! commits, diffs and plans for the HTTP API. [`image_updates`] commits new image versions.
 
 mod apply;
 mod baseline;
@@ -31,6 +31,7 @@ mod config;
 mod credential_store;
 mod dry_run;
 mod fleet;
+pub mod image_updates;
 mod images;
 mod load;
 mod move_detection;
@@ -49,7 +50,7 @@ mod sync;
 mod tests;
 
 pub use apply::size_limits::may_omit_kept;
-pub use config::{HasApplied, OnHeartbeat, ReconcilerConfig, ReconcilerHooks};
+pub use config::{HasApplied, ImageWarnings, OnHeartbeat, ReconcilerConfig, ReconcilerHooks};
 pub use credential_store::{ClusterConfig, CredentialStore};
 pub use dry_run::checker::ManifestChecker;
 pub use dry_run::error::PlanError;
@@ -74,6 +75,7 @@ pub use packages::{CompareOptions, ImmutableOption, InstancePath};
 pub use planning::{Lineage, PlanInputs, plan_revision};
 pub use sync::event_loop::run_reconciler;
 pub use sync::fetcher::FetchEnd;
+pub use sync::supervisor::access_identities;
 pub use sync::supervisor::{
     Declaration, Declarations, SupervisorContext, read_rows, report_blocked, run_sources,
 };

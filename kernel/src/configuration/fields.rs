@@ -14,7 +14,8 @@ use super::prometheus::Prometheus;
 const MAX_NAME_BYTES: usize = 63;
 const MIN_WEBHOOK_SECRET: usize = 16;
 const FORGE_FIELDS: [&str; 3] = ["forge", "api", "repository"];
-const SINGLE_LINE: [&str; 15] = [
+const SINGLE_LINE: [&str; 16] = [
+    "commit-email",
     "aws-region",
     "aws-access-key",
     "aws-secret-key",
@@ -45,7 +46,14 @@ pub(super) fn public_fields(kind: ConfigKind) -> &'static [&'static str] {
             "format",
             "app-id",
         ],
-        ConfigKind::Git => &["url", "sources", "ca.pem", "known_hosts", "insecure"],
+        ConfigKind::Git => &[
+            "url",
+            "sources",
+            "ca.pem",
+            "known_hosts",
+            "insecure",
+            "commit-email",
+        ],
         ConfigKind::Webhook => &[],
         ConfigKind::Prometheus => &["url", "namespaces", "ca.pem", "aws-region"],
         ConfigKind::Registry => &["mirrors", "insecure", "ca.pem", "namespaces"],
@@ -72,7 +80,7 @@ fn secret_fields(kind: ConfigKind) -> &'static [&'static str] {
             "app-key",
         ],
         // Some forges take the token as the user name.
-        ConfigKind::Git => &["username", "token", "password", "identity"],
+        ConfigKind::Git => &["username", "token", "password", "identity", "commit-key"],
         ConfigKind::Webhook => &["secret"],
         ConfigKind::Registry => &["credentials"],
         ConfigKind::LogSink => &["headers", "client.pem"],
@@ -268,6 +276,12 @@ fn validate_git(values: &ConfigValues) -> Result<(), String> {
             .get("identity")
             .is_none_or(|it| it.contains("PRIVATE KEY-----")),
         "`identity` must be a private key; pass it as identity=@FILE",
+    )?;
+    ensure(
+        values
+            .get("commit-key")
+            .is_none_or(|it| it.contains("PRIVATE KEY-----")),
+        "`commit-key` must be an SSH private key; pass it as commit-key=@FILE",
     )?;
     values
         .get("ca.pem")

@@ -1,6 +1,6 @@
 //! The kernel handle: starts a member and gives access to its state, log and scheduler host.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, OnceLock, Weak};
 
 use kelson_log_shipping::Shipper;
@@ -8,6 +8,7 @@ use kelson_model::access::Role;
 use kelson_model::config::ReceiverFailure;
 use kelson_model::id::{Digest, Index, MemberId, Revision};
 use kelson_model::request::Refusal;
+use kelson_model::source::Fault;
 use kelson_model::time::{ClusterTime, WallTime};
 use kelson_scheduler_api::SchedulerHost;
 use kelson_scheduler_api::turn_size::{ENTRY_HEAD_BYTES, TURN_BYTES};
@@ -94,6 +95,7 @@ pub(crate) struct Inner {
     local_config: LocalConfig,
     policy_evaluator: OnceLock<PolicyEvaluator>,
     receiver_failures: watch::Sender<Vec<ReceiverFailure>>,
+    image_warnings: watch::Sender<BTreeMap<String, Vec<Fault>>>,
     provider: OidcKeyCache,
     host: Arc<dyn SchedulerHost>,
     /// Components that have loaded or have failed permanently.
@@ -176,6 +178,7 @@ impl Kernel {
             local_config: LocalConfig::new(shipper),
             policy_evaluator: OnceLock::new(),
             receiver_failures: watch::Sender::default(),
+            image_warnings: watch::Sender::default(),
             host,
             components: watch::Sender::default(),
             blobs,
@@ -463,6 +466,11 @@ impl Kernel {
     /// The receivers whose last notification failed. The leader's notifier sets them.
     pub fn receiver_failures(&self) -> &watch::Sender<Vec<ReceiverFailure>> {
         &self.inner.receiver_failures
+    }
+
+    /// Why tracked images are not updated, by source. The leader's image updater sets them.
+    pub fn image_warnings(&self) -> &watch::Sender<BTreeMap<String, Vec<Fault>>> {
+        &self.inner.image_warnings
     }
 
     /// Counts a notification that could not be delivered.

@@ -35,12 +35,19 @@ pub fn leader_loops(
             sync_local_source(term.kernel().clone(), config.clone(), own.clone(), warn)
         })
     });
+    let (config, dialer) = (local.clone(), own.clone());
+    let image_loop = LeaderLoop::new("image updates", move |term| {
+        crate::image_updates::update_images(term, config.clone(), dialer.clone())
+    });
     let own = own.clone();
     let declared_loop = LeaderLoop::new("sources", move |term| {
         let home = declared_sources::remote_directories(term.kernel());
         declared_sources::sync_declared_sources(term, home, local.clone(), own.clone(), warn)
     });
-    local_loop.into_iter().chain([declared_loop]).collect()
+    local_loop
+        .into_iter()
+        .chain([declared_loop, image_loop])
+        .collect()
 }
 
 /// The hooks that connect a sync loop to this member.
@@ -54,6 +61,7 @@ pub(super) fn hooks(
         images: Arc::new(super::image_port::MemberImages(member.clone())),
         compare_options: kelson_package_manager::immutable_options,
         receiver_failures: member.receiver_failures().subscribe(),
+        image_warnings: member.image_warnings().subscribe(),
         on_note: Arc::new(warn),
         on_heartbeat: Arc::new(move |doing, limit| watchdog.working(doing, limit)),
         ..ReconcilerHooks::default()

@@ -8,6 +8,7 @@ mod catalog;
 mod declared_sources;
 mod git_port;
 mod image_port;
+mod image_updates;
 mod leader_loops;
 mod package_port;
 mod policies;

@@ -65,7 +65,7 @@ impl DeliveryError {
     }
 
     /// The time until the receiver's rate limit resets, if that is the cause.
-    pub(super) fn rate_limit(&self) -> Option<Duration> {
+    pub(crate) fn rate_limit(&self) -> Option<Duration> {
         match self {
             Self::Rejected {
                 status: 403 | 429,

@@ -358,7 +358,7 @@ pub(super) fn id_at(answer: &Value, pointer: &str) -> Result<i64, DeliveryError>
 }
 
 /// Percent-encodes a URL component.
-fn percent_encode(text: &str) -> String {
+pub(super) fn percent_encode(text: &str) -> String {
     const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC
         .remove(b'-')
         .remove(b'.')

@@ -5,7 +5,7 @@
 //!
 //! Read `notifier.rs` first (queues and retries), then `receiver.rs` (the directory). `webhook.rs`,
 //! `command.rs` and `forge.rs` are the transports. `format.rs` has the bodies of webhooks.
-//! `comment.rs` posts a plan to a merge request, for the CLI.
+//! `comment.rs` posts a plan to a merge request, for the CLI, and `pull_request.rs` opens one.
 
 mod command;
 mod comment;
@@ -16,6 +16,7 @@ mod github_app;
 mod health;
 mod notifier;
 mod pending;
+mod pull_request;
 mod receiver;
 mod webhook;
 
@@ -23,3 +24,4 @@ pub use comment::Posted;
 pub use delivery_error::DeliveryError;
 pub use forge::{Forge, ForgeKind};
 pub use notifier::{DeliveryHandle, DeliveryLimits, Notifier};
+pub(crate) use pull_request::{PullRequestState, PullRequests};

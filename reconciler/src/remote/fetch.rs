@@ -1,7 +1,7 @@
 //! Fetches a source's remote repository into its mirror.
 
 use std::collections::BTreeMap;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use kelson_model::declared::{Git, Verify};
@@ -76,14 +76,14 @@ pub struct Fetched {
 /// [`TRACKING_BRANCH`](super::TRACKING_BRANCH) points to the old one until a fetch succeeds.
 #[derive(Debug)]
 pub struct Remote {
-    home: RemoteDirectories,
+    pub(super) home: RemoteDirectories,
     source: String,
     identity: AccessIdentity,
-    git: Git,
-    location: Location,
+    pub(super) git: Git,
+    pub(super) location: Location,
     selector: Selector,
     limits: FetchLimits,
-    mirror: GitMirror,
+    pub(super) mirror: GitMirror,
     cache: Mutex<ResultCache>,
 }
 
@@ -152,6 +152,31 @@ impl Remote {
             limits,
             cache: Mutex::default(),
         })
+    }
+
+    /// The bare repository of a source's mirror, if it has been created.
+    pub(crate) fn existing_mirror(
+        home: &RemoteDirectories,
+        source: &str,
+        git: &Git,
+    ) -> Option<PathBuf> {
+        GitMirror::existing(&home.mirror_path(source, git))
+    }
+
+    /// Makes the commits of a local repository available without fetching them.
+    pub(crate) fn borrow_objects(&self, git_dir: &Path) -> Result<(), RemoteError> {
+        self.mirror.borrow_objects(git_dir)
+    }
+
+    /// The selected branch and its tip on the remote, without fetching it. `None` if no branch is
+    /// selected.
+    pub(crate) async fn branch_tip(&self) -> Result<Option<Fetched>, RemoteError> {
+        if !matches!(self.selector, Selector::Head | Selector::Branch(_)) {
+            return Ok(None);
+        }
+        let incoming = self.mirror.quarantine().await?;
+        let (tip, _) = self.resolve(&self.access().await?, &incoming).await?;
+        Ok(Some(tip).filter(|it| it.label != "HEAD"))
     }
 
     /// Sets the access identity. The default is the member's.
@@ -265,7 +290,7 @@ impl Remote {
         self.cache.lock()
     }
 
-    async fn access(&self) -> Result<Access<'_>, RemoteError> {
+    pub(super) async fn access(&self) -> Result<Access<'_>, RemoteError> {
         let (home, source) = (&self.home, &self.source);
         let secret = match &self.git.auth {
             Some(auth) => Some(

@@ -307,7 +307,7 @@ fn check_transport(location: &Location, insecure: Option<&str>) -> Result<(), St
     Ok(())
 }
 
-fn to_memory_file(text: &str) -> Result<File, String> {
+pub(super) fn to_memory_file(text: &str) -> Result<File, String> {
     let file = in_memory(Secret::new([text, "\n"].concat()).expose().as_bytes());
     file.map_err(|error| format!("cannot be passed to git: {error}"))
 }

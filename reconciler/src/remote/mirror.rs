@@ -60,6 +60,25 @@ impl GitMirror {
         Ok(mirror)
     }
 
+    /// The bare repository in a mirror's directory, if there is one.
+    pub(super) fn existing(directory: &Path) -> Option<PathBuf> {
+        Some(directory.join("git")).filter(|it| it.join("HEAD").exists())
+    }
+
+    /// Adds the objects of another repository as an alternate, with the end of its history if it is
+    /// shallow.
+    pub(super) fn borrow_objects(&self, git_dir: &Path) -> Result<(), RemoteError> {
+        let (info, shallow) = (self.git_dir.join("objects/info"), git_dir.join("shallow"));
+        let objects = format!("{}\n", git_dir.join("objects").display());
+        std::fs::create_dir_all(&info)
+            .and_then(|()| std::fs::write(info.join("alternates"), objects))
+            .and_then(|()| match shallow.exists() {
+                true => std::fs::copy(&shallow, self.git_dir.join("shallow")).map(drop),
+                false => Ok(()),
+            })
+            .map_err(RemoteError::at(&info))
+    }
+
     pub(super) fn path(&self) -> &Path {
         &self.git_dir
     }

@@ -17,14 +17,18 @@
 //! them.
 //!
 //! Read next: `fetch.rs`, then `mirror.rs` (storage) and `git_credentials.rs` (network).
+//! `push.rs` is the only writer of a remote.
 //! decisions/0038-the-systems-git.md explains why the system's git is used.
 
 mod directories;
 mod error;
 mod fetch;
+mod file_log;
 mod git_credentials;
 mod mirror;
 mod poll_interval;
+mod push;
+mod registry_events;
 mod signatures;
 mod subprocess;
 mod webhook_auth;
@@ -37,6 +41,7 @@ pub use git_credentials::AccessIdentity;
 pub use kelson_reconciler_core::manifest::{check_git, check_verify};
 pub use mirror::TRACKING_BRANCH;
 pub use poll_interval::next_fetch_delay;
+pub(crate) use push::{NewCommit, Push};
 pub use signatures::Verified;
 pub use webhook_auth::{ReplayCache, WebhookProof, authenticate_webhook};
 pub use webhooks::{WebhookSources, serve_webhooks};

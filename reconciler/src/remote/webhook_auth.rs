@@ -68,7 +68,14 @@ pub fn authenticate_webhook(
             _ => Err(why),
         });
     }
-    let presented = header("x-gitlab-token").ok_or("it has no signature")?;
+    // Registries send a fixed header. Harbor sends it as it was entered, with or without a scheme.
+    let authorization = header("authorization").map(|it| it.strip_prefix("Bearer ").unwrap_or(it));
+    let presented = header("x-gitlab-token").or(authorization);
+    check_token(secret, presented.ok_or("it has no signature")?)
+}
+
+/// Authenticates a request that presents the secret itself.
+pub(super) fn check_token(secret: &Secret, presented: &str) -> Result<WebhookProof, &'static str> {
     secret
         .matches(presented)
         .then_some(WebhookProof::Token)

@@ -1,10 +1,11 @@
-//! Serves the webhook endpoint through which forges announce a push.
+//! Serves the webhook endpoint through which forges and registries announce a push.
 //!
-//! *Flow.* `POST /hooks/<source>` is authenticated with the source's secret and triggers a fetch.
+//! *Flow.* `POST /hooks/<source>` is authenticated with the source's secret and triggers a fetch,
+//! and with it a check of the source's tracked images.
 //!
-//! *Guarantees.* The payload is ignored, so a request can only cause a fetch from the Source's own
-//! URL. An unauthenticated client gets the same response whether or not a source exists.
-//! Connections are limited in number, size and time.
+//! *Guarantees.* A payload names nothing to fetch, so a request can only cause requests to the
+//! Source's own URL and registries. An unauthenticated client gets the same response whether or not
+//! a source exists. Connections are limited in number, size and time.
 //!
 //! *Assumes.* The receiver coalesces triggers, and a proxy terminates TLS.
 //!
@@ -34,7 +35,8 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::task::JoinSet;
 
 use super::directories::{RemoteDirectories, read_credential};
-use super::webhook_auth::{ReplayCache, authenticate_webhook};
+use super::registry_events::is_irrelevant_event;
+use super::webhook_auth::{ReplayCache, authenticate_webhook, check_token};
 
 const MAX_CONNECTIONS: usize = 64;
 const MAX_HEAD_BYTES: usize = 16 << 10;
@@ -146,8 +148,14 @@ impl WebhookServer {
         let secret = self.secret_of(source, now).await;
         // Do the same work without a secret, to keep the timing uniform.
         let none = Secret::new("");
-        let proof =
-            authenticate_webhook(secret.as_ref().unwrap_or(&none), &head.headers, &body, now);
+        let key = secret.as_ref().unwrap_or(&none);
+        // Docker Hub and Quay can send nothing but a URL.
+        let query = head.uri.query().unwrap_or_default();
+        let token = form_urlencoded::parse(query.as_bytes()).find(|it| it.0 == "token");
+        let proof = match token {
+            Some((_, token)) => check_token(key, &token),
+            None => authenticate_webhook(key, &head.headers, &body, now),
+        };
         let proof = match secret.and(proof) {
             Ok(proof) => proof,
             Err(why) => {
@@ -158,6 +166,9 @@ impl WebhookServer {
                 return REFUSED;
             }
         };
+        if is_irrelevant_event(&body) {
+            return (StatusCode::OK, "no image was pushed\n");
+        }
         let mut seen = self.seen.lock();
         if !seen.is_new(source, &proof, now) {
             return (StatusCode::OK, "duplicate delivery\n");

@@ -103,6 +103,7 @@ pub(super) async fn run_loop(
     }
     let downloads = reconciler.downloads();
     let mut receiver_failures = hooks.receiver_failures.clone();
+    let mut image_warnings = hooks.image_warnings.clone();
     let mut timer = tokio::time::interval(config.interval);
     let mut uncommitted = UncommittedScanner::default();
     let mut is_due = true;
@@ -168,6 +169,10 @@ pub(super) async fn run_loop(
                 is_due = true;
             }
             () = changed(Some(&mut receiver_failures)) => {
+                reconciler.mark_dirty();
+                is_due = true;
+            }
+            () = changed(Some(&mut image_warnings)), if pool.is_none() => {
                 reconciler.mark_dirty();
                 is_due = true;
             }

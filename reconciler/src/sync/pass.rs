@@ -84,6 +84,7 @@ pub(crate) struct Reconciler {
     reporter: StatusReporter,
     authors: Authors,
     receiver_failures: watch::Receiver<Vec<ReceiverFailure>>,
+    image_warnings: crate::config::ImageWarnings,
     /// Whether a read failed that may succeed on retry.
     has_transient_error: bool,
     /// The tip at the last successful pass. The same tip needs no pass unless the loop is dirty.
@@ -139,6 +140,7 @@ impl Reconciler {
             reporter: StatusReporter::new(&config.source, config.prune_window),
             authors: Authors::default(),
             receiver_failures: hooks.receiver_failures.clone(),
+            image_warnings: hooks.image_warnings.clone(),
             has_transient_error: false,
             git,
             settled: None,

@@ -325,7 +325,7 @@ fn pause_of_soak(record: &SourceRecord) -> Option<RecordFate> {
 
 /// The identity with which each Source is fetched, or why it is denied. Manifest validation is not
 /// enough: the kernel retains fields that a later manifest ignores, and permissions can be revoked.
-pub(crate) fn access_identities(
+pub fn access_identities(
     all: &Declarations,
 ) -> BTreeMap<String, Result<AccessIdentity, RemoteError>> {
     let permissions = all.iter().filter_map(|(name, it)| {

@@ -295,3 +295,38 @@ async fn a_form_is_signed_whole_or_by_its_payload() {
         assert_eq!(hooks.rings().len(), rings, "{signed}");
     }
 }
+
+#[tokio::test]
+async fn a_registry_presents_the_secret_and_only_its_pushes_count() {
+    let listening = Listening::start().await;
+    let event = |action: &str, kind: &str| {
+        format!(r#"{{"events": [{{"action": "{action}", "target": {{"mediaType": "{kind}"}}}}]}}"#)
+    };
+    let manifest = "application/vnd.oci.image.manifest.v1+json";
+    let (bearer, bare) = (
+        format!("Authorization: Bearer {SECRET}"),
+        format!("Authorization: {SECRET}"),
+    );
+    let (wrong, other) = ("Authorization: Bearer guess", "Accept: */*");
+    let token = "?token=It%27s+a+Secret+to+Everybody";
+    for (query, header, body, status) in [
+        ("", bearer.as_str(), event("push", manifest), " 202 "),
+        ("", &bearer, event("pull", manifest), " 200 "),
+        (
+            "",
+            &bearer,
+            event("push", "application/octet-stream"),
+            " 200 ",
+        ),
+        ("", &bare, r#"{"type": "PUSH_ARTIFACT"}"#.into(), " 202 "),
+        ("", &bare, r#"{"type": "PULL_ARTIFACT"}"#.into(), " 200 "),
+        (token, other, r#"{"push_data": {}}"#.into(), " 202 "),
+        ("?token=", other, "{}".into(), " 403 "),
+        ("", wrong, event("pull", manifest), " 403 "),
+    ] {
+        let path = format!("{SOURCE}{query}");
+        let answer = listening.post(&path, header, &body).await;
+        assert!(answer.contains(status), "{header} {body}: {answer}");
+        assert_eq!(listening.rings().len(), usize::from(status == " 202 "));
+    }
+}

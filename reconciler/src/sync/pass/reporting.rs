@@ -28,6 +28,14 @@ impl Reconciler {
         }));
     }
 
+    /// Likewise replaces the warnings about tracked images.
+    fn report_images(&self, status: &mut StatusUpdate) {
+        status.errors.retain(|it| it.code != Code::ImageNotUpdated);
+        let all = self.image_warnings.borrow();
+        let own = all.get(&self.reporter.source).into_iter().flatten();
+        status.errors.extend(own.cloned());
+    }
+
     /// A commit's author and, if known, its signer.
     async fn attribution(
         &mut self,
@@ -51,6 +59,7 @@ impl Reconciler {
             .errors
             .extend(self.selector.skipped_promotion.clone());
         self.report_receivers(&mut status);
+        self.report_images(&mut status);
         self.look_ahead(&mut status.outlook, record, now).await?;
         size_limits::add_claims_before_pin(&mut status.kept, record, self.mirror.objects(), now);
         self.drift.report_pauses(&self.mirror, &mut status);
