@@ -36,6 +36,8 @@ mod framework_upgrades;
 mod frameworks;
 mod git;
 mod git_api;
+mod image_delivery;
+mod image_updates;
 mod images;
 mod import;
 mod import_project;

@@ -41,6 +41,7 @@ const END_TO_END: &[&str] = &[
     "frameworks::a_scheduler_that_traps_is_explained_and_leaves_the_others_working",
     "git::of_two_commits_in_quick_succession_the_newest_wins",
     "git::one_bad_file_among_many_stops_neither_the_others_nor_what_it_described",
+    "image_updates::a_webhook_commits_a_signed_image_and_a_revert_stays",
     "members::members_join_by_tokens_vote_by_themselves_and_are_shown_by_each",
     "members::nothing_answered_is_lost_when_the_leader_or_a_follower_is_killed_and_they_come_back",
     "namespaces::a_service_waits_for_the_limit_of_its_namespace_and_continues_once_it_is_raised",

@@ -126,6 +126,12 @@ pub(crate) const SUITES: &[Suite] = &[
         prepare: |root, runner| add_tools(&["docker-compose", "helm", "weed"], root, runner),
     },
     Suite {
+        name: "delivery",
+        about: "signs images with cosign, and commits their updates to Gitea",
+        tests: &["::slow_delivery_"],
+        prepare: |root, runner| add_tools(&["cosign", "gitea"], root, runner),
+    },
+    Suite {
         name: "release",
         about: "upgrades clusters from a build of the last release",
         tests: &["slow_upgrade_from_release"],
