@@ -26,7 +26,7 @@ Fields (* is encrypted):
               sources, forge, api, repository, api-token*, app-id, app-key*,
               environment, branch
   git         url, sources, username*, token*, password*, ca.pem, identity*,
-              known_hosts, insecure, commit-key, commit-email
+              known_hosts, insecure, commit-key*, commit-email
   webhook     secret*
   registry    mirrors, insecure, ca.pem, credentials*, namespaces
   log-sink    url, include, namespaces, labels, headers*, ca.pem, client.pem*,
