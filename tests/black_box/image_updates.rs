@@ -298,4 +298,22 @@ fn image_set_pushes_only_its_edit_and_keeps_concurrent_commits() {
     let head = origin.head().unwrap();
     set(&other, "shop:3 --overlay staging --push", 5, "concurrent");
     assert_eq!(origin.head().unwrap(), head);
+
+    // The overlay of a fleet renders only with the parameters of an instance.
+    let each = "overlay: staging, each: {files: 'customers/*.yaml'}";
+    let fleet = manifest("Environment", "customers", each);
+    one.write("kelson/environments.yaml", fleet).unwrap();
+    one.write("customers/acme.yaml", "vars: {}").unwrap();
+    one.edit(OVERLAY, "  namespace: shop\n", "").unwrap();
+    let web = "kelson/base/web.yaml";
+    one.edit(web, "run: {", "run: {env: {WHO: $(each.name)}, ")
+        .unwrap();
+    set(&one, "shop:4 --overlay staging", 0, "edited");
+    set(&one, "shop:5 --env customers", 0, "edited");
+    set(
+        &one,
+        "shop:6 --env customers-acme",
+        2,
+        "share their overlay",
+    );
 }

@@ -7,14 +7,17 @@ use std::sync::Arc;
 use anyhow::{Context as _, Result};
 use bytes::Bytes;
 use clap::{Args, Subcommand};
+use kelson_model::declared::{ENVIRONMENT, SourceSpec};
 use kelson_model::source::Fault;
 use kelson_reconciler::source::{EditedSource, Edits, ManifestSource, WorkTree};
-use kelson_reconciler::{DesiredState, ManifestChecker, overlay_of};
-use kelson_reconciler_core::manifest::{ImageReference, OverlayImages, decode_lossy, set_image};
+use kelson_reconciler::{DesiredState, LoadOptions, ManifestChecker, environment_options};
+use kelson_reconciler_core::manifest::{
+    ImageReference, LoadedCommit, OverlayImages, decode_lossy, set_image,
+};
 use serde_json::json;
 
 use super::image_git::{Checkout, Pushed};
-use super::local::{open_checker, overlay_options};
+use super::local::{environment_name, open_checker, overlay_options};
 use crate::context::Context;
 use crate::exit::{Exit, Failure};
 use crate::files;
@@ -23,6 +26,8 @@ use crate::output::{Palette, Progress, eprint_line, print, render_diagnostic, sa
 /// How often the edit is made, while other pushes come first.
 const MAX_ATTEMPTS: usize = 10;
 const MAX_SHOWN_ERRORS: usize = 5;
+/// How many Environments and instances are rendered to find one that uses the image.
+const MAX_RENDERINGS: usize = 16;
 
 /// The arguments of `image`.
 #[derive(Debug, Args)]
@@ -86,7 +91,7 @@ pub(crate) fn run(command: &ImageCommand, context: &Context) -> Result<Exit> {
     let root = arguments.open()?.root().to_owned();
     let checkout = Checkout::new(&root);
     let target = arguments.push.then(|| checkout.push_target()).transpose()?;
-    let mut edit = arguments.prepare(&checker)?;
+    let mut edit = arguments.prepare(&checker, context)?;
     let from = edit.overlay.version_of(&image.name).cloned();
     for _ in 0..MAX_ATTEMPTS {
         let commit = arguments.write(&edit, &root, &checkout)?;
@@ -96,7 +101,7 @@ pub(crate) fn run(command: &ImageCommand, context: &Context) -> Result<Exit> {
         };
         eprint_line("another push came first; repeating the edit on top of it");
         checkout.catch_up(target, commit.is_some())?;
-        edit = arguments.prepare(&checker)?;
+        edit = arguments.prepare(&checker, context)?;
         let theirs = edit.overlay.version_of(&image.name);
         if let Some(theirs) = theirs.filter(|it| Some(*it) != from.as_ref() && *it != image) {
             let message = format!("a concurrent commit has set the image to \"{theirs}\"");
@@ -114,22 +119,56 @@ impl Set {
         Ok(WorkTree::open(Path::new("."), self.path.as_deref())?)
     }
 
-    fn prepare(&self, checker: &ManifestChecker) -> Result<Edit> {
+    /// The options of each Environment or instance that deploys the overlay.
+    fn deployments(
+        &self,
+        tree: &WorkTree,
+        plain: &LoadedCommit,
+        context: &Context,
+    ) -> Result<Vec<LoadOptions>> {
+        let objects = plain.objects.iter().map(|it| &it.desired);
+        let mut environments = objects
+            .filter(|it| it.key.kind == ENVIRONMENT)
+            .map(|it| (format!("{}/{}", it.key.namespace, it.key.name), &it.spec));
+        if let Some(name) = &self.env {
+            let name = environment_name(plain, name, &context.namespace()?);
+            let found = environment_options(tree, plain, &name)?;
+            let all = found.map_err(|error| Failure::usage(error.to_string()))?;
+            let is_instance = all.iter().any(|it| it.parameters.name.is_some())
+                && !environments.any(|it| it.0 == name);
+            if is_instance {
+                let hint = "set a variable in the instance's file, or name the fleet for all";
+                let failure = Failure::usage("the instances of a fleet share their overlay");
+                return Err(failure.with_hint(hint).into());
+            }
+            return Ok(all);
+        }
+        let mut all = Vec::new();
+        for (name, spec) in environments {
+            if SourceSpec::from_spec(spec).is_ok_and(|it| it.overlay == self.overlay) {
+                all.extend(environment_options(tree, plain, &name)?.unwrap_or_default());
+            }
+        }
+        if all.is_empty() {
+            all.push(overlay_options(self.overlay.as_deref()));
+        }
+        Ok(all)
+    }
+
+    fn prepare(&self, checker: &ManifestChecker, context: &Context) -> Result<Edit> {
         let _progress = Progress::start("Checking the manifests");
-        let load = |source: &dyn ManifestSource, overlay: Option<&str>| {
-            let checked = checker.check(source, &Default::default(), overlay_options(overlay));
+        let load = |source: &dyn ManifestSource, options: &LoadOptions| {
+            let checked = checker.check(source, &Default::default(), options.clone());
             checked.map(|it| it.desired)
         };
         let tree = self.open()?;
-        let name = match &self.env {
-            Some(name) => overlay_of(&load(&tree, None)?.loaded, name)
-                .map_err(|error| Failure::usage(error.to_string()))?,
-            None => self.overlay.clone(),
-        };
+        let plain = load(&tree, &LoadOptions::default())?;
+        let deployments = self.deployments(&tree, &plain.loaded, context)?;
+        let mut options = deployments.first().context("the fleet has no instances")?;
+        let name = options.overlay.clone();
         let name = name.context("the Environment has no overlay")?;
-        let known = load(&tree, Some(name.as_str()))?;
         let Some((overlay, before)) = find_overlay(&tree, &name)? else {
-            show(&known.errors());
+            show(&load(&tree, options)?.errors());
             let message = format!("the working tree has no valid Overlay \"{name}\"");
             let hint = "run this in its repository";
             return Err(Failure::new(Exit::Refused, message).with_hint(hint).into());
@@ -143,15 +182,28 @@ impl Set {
         let after = set_image(&before, &self.image).map_err(|it| refusal(it.to_string()))?;
         let directory = tree.files()?.directory.clone();
         let edits = Edits::from([(overlay.path.clone(), Some(Bytes::from(after.clone())))]);
-        let edited = EditedSource::new(Some(Arc::new(tree)), &directory, edits);
-        let result = load(&edited, Some(name.as_str()))?;
-        self.check(&known, &result)
+        let edited = EditedSource::new(Some(Arc::new(self.open()?)), &directory, edits);
+        let mut result = load(&edited, options)?;
+        // The variables of some may override the version.
+        for other in deployments.iter().take(MAX_RENDERINGS).skip(1) {
+            if self.is_used(&result) {
+                break;
+            }
+            (options, result) = (other, load(&edited, other)?);
+        }
+        self.check(&load(&tree, options)?, &result)
             .map_err(|it| refusal(it.to_owned()))?;
         Ok(Edit {
             overlay,
             before,
             after,
         })
+    }
+
+    fn is_used(&self, state: &DesiredState) -> bool {
+        let written = json!(self.image.to_string()).to_string();
+        let mut objects = state.loaded.objects.iter();
+        objects.any(|it| it.desired.spec.text().contains(&written))
     }
 
     /// Accepts an edit that adds no error and reaches an object. Otherwise it prints the errors.
@@ -162,10 +214,7 @@ impl Set {
             let mut known = known.iter();
             known.any(|it| it.file == error.file && it.message == error.message)
         };
-        let written = json!(self.image.to_string()).to_string();
-        let mut objects = after.loaded.objects.iter();
-        let is_used = objects.any(|it| it.desired.spec.text().contains(&written));
-        if is_used && errors.iter().all(is_known) {
+        if self.is_used(after) && errors.iter().all(is_known) {
             return Ok(());
         }
         show(&errors);
