@@ -46,9 +46,11 @@ pub(super) async fn read_history(
     .await
 }
 
-/// Whether the overlay has had `candidate`, or its content under another tag, and has left it.
+/// Whether the overlay has had `candidate`, or its content under another tag, and has gone back
+/// from it. A version that a newer one replaced may return: that is a rollback in the registry.
 pub(super) fn reverted(
     history: &History,
+    is_higher: impl Fn(&str, &str) -> bool,
     current: &ImageReference,
     candidate: &ImageReference,
 ) -> Option<Blocked> {
@@ -58,9 +60,21 @@ pub(super) fn reverted(
         Some(_) => earlier.digest == candidate.digest,
         None => earlier.tag == candidate.tag && candidate.tag != current.tag,
     };
-    let (commit, _) = history
-        .iter()
-        .find(|(_, it)| it.name == candidate.name && is_candidate(it))?;
+    let own = Vec::from_iter(history.iter().filter(|it| it.1.name == candidate.name));
+    let (newer, rest) = own.split_at_checked(own.iter().position(|it| is_candidate(&it.1))?)?;
+    let (last, older) = rest.split_first()?;
+    let (commit, left, next) = (&last.0, &last.1, &newer.last()?.1);
+    let is_next = |it: &ImageReference| match next.digest {
+        Some(_) => it.digest == next.digest,
+        None => it.tag == next.tag,
+    };
+    let has_gone_back = older.iter().any(|it| is_next(&it.1))
+        || newer
+            .iter()
+            .any(|it| is_higher(tag_of(left), tag_of(&it.1)));
+    if !has_gone_back {
+        return None;
+    }
     let (tag, commit) = (tag_of(candidate), commit.short());
     Some(match keeps_content {
         true => Blocked::new(
@@ -144,7 +158,7 @@ mod tests {
     }
 
     #[test]
-    fn only_a_version_that_the_overlay_has_left_counts_as_reverted() {
+    fn only_a_version_that_the_overlay_has_gone_back_from_counts_as_reverted() {
         let commit: Revision = "a".repeat(40).parse().unwrap();
         for (newest_first, candidate, expected) in [
             ("1=a", "2=b", None),
@@ -155,11 +169,18 @@ mod tests {
             ("1=a 2=b 1=a", "2=c", None),
             ("2=b 1=a", "3=b", None),
             ("latest=a latest", "latest=b", None),
+            ("1=a 2=b", "3=b", Some("reverted")),
+            ("latest=a latest=b latest=a", "latest=b", Some("reverted")),
+            // The last good content gets a new tag, or its old one back.
+            ("2=b 2=b 1=a", "3=a", None),
+            ("latest=b latest=a", "latest=a", None),
+            ("3=a 2=b 1=a", "4=b", Some("reverted")),
             ("1=b 2=b 1=a", "2=b", Some("because of `digest`")),
         ] {
             let versions = newest_first.split(' ');
             let history: History = versions.map(|it| (commit.clone(), version(it))).collect();
-            let found = reverted(&history, &history.first().unwrap().1, &version(candidate));
+            let current = &history.first().unwrap().1;
+            let found = reverted(&history, |a, b| a > b, current, &version(candidate));
             let ending = found.map(|it| it.reason.ends_with(expected.unwrap_or_default()));
             assert_eq!(
                 ending,

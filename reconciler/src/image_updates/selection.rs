@@ -96,8 +96,9 @@ impl Check<'_> {
             ..user.query.clone()
         };
         let (name, rules) = (current.name.as_str(), key_rules(&entry.users));
+        let failed = |delay: Delay| registry_error(user, delay);
         let listing = self.ask(name, self.port.tags(namespace, &user.query));
-        let tags = listing.await.map_err(registry_error)?;
+        let tags = listing.await.map_err(failed)?;
         let candidates = entry.image.policy.candidates(&tags, tag_of(&current));
         let mut candidates = candidates.map_err(|why| Blocked::new(&why, why.hint()))?;
         candidates.truncate(MAX_CANDIDATES);
@@ -114,7 +115,7 @@ impl Check<'_> {
             }
             let tagged = query(&candidate);
             let resolving = self.ask(name, self.port.resolve(namespace, &tagged));
-            candidate.digest = Some(resolving.await.map_err(registry_error)?);
+            candidate.digest = Some(resolving.await.map_err(failed)?);
             if candidate == current {
                 break;
             }
@@ -124,13 +125,13 @@ impl Check<'_> {
             match verifying.await {
                 Ok(_) => return Ok(Some(candidate)),
                 Err(delay) if delay.is_failure => unsigned = unsigned.or(Some(delay)),
-                Err(delay) => return Err(registry_error(delay)),
+                Err(delay) => return Err(failed(delay)),
             }
         }
         match unsigned {
             Some(delay) => Err(Blocked::new(
                 delay.message,
-                "it is committed once it is signed",
+                "it is committed once its signature can be verified",
             )),
             None => Ok(None),
         }
@@ -143,7 +144,8 @@ impl Check<'_> {
         candidate: &ImageReference,
     ) -> Result<(), Blocked> {
         let (history, users) = (self.history(entry.overlay).await?, &entry.users);
-        let withdrawn = rollbacks::reverted(&history, current, candidate)
+        let is_higher = |tag: &str, other: &str| entry.image.policy.is_higher(tag, other);
+        let withdrawn = rollbacks::reverted(&history, is_higher, current, candidate)
             .or(rollbacks::rolled_back(users, candidate))
             .or(rollbacks::force_pushed(self.git, self.tip, users, candidate).await?);
         withdrawn.map_or(Ok(()), Err)
@@ -199,10 +201,11 @@ fn registry_of(name: &str) -> &str {
     host.unwrap_or_default()
 }
 
-fn registry_error(delay: Delay) -> Blocked {
+fn registry_error(user: &ImageUser, delay: Delay) -> Blocked {
+    let object = &user.object;
     let hint = match delay.is_failure {
-        true => "the workload's pull secret must be allowed to list tags and to pull",
-        false => "it is retried, after any pause that the registry has asked for",
+        true => format!("the pull secret of {object} must be allowed to list tags and to pull"),
+        false => "it is retried, after any pause that the registry has asked for".to_owned(),
     };
     Blocked::new(delay.message, hint)
 }

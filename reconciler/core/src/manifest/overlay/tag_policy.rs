@@ -125,6 +125,11 @@ impl TagPolicy {
         }
     }
 
+    /// Whether `tag` is higher than `other`. A tag of another form is the lowest.
+    pub fn is_higher(&self, tag: &str, other: &str) -> bool {
+        self.rank(tag) > self.rank(other)
+    }
+
     fn admits(&self, rank: &Rank<'_>) -> bool {
         match (&self.0, rank) {
             (Rule::Semver(range), Rank::Version(version)) => range.contains(version),
