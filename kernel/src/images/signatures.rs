@@ -10,7 +10,7 @@ use kelson_model::image_pins::{
     Delay, ImageQuery, RegistryFailure, SecretFiles, images_of, unpin_changed,
 };
 use kelson_model::object::Namespace;
-use kelson_model::request::{Refusal, Request};
+use kelson_model::request::{Refusal, Request, SetField};
 use kelson_model::task_security::KeyRule;
 use kelson_state::authz::Requester;
 use kelson_state::command::Command;
@@ -54,13 +54,17 @@ impl Kernel {
         who: &Requester,
         request: &Request,
     ) -> Option<Refusal> {
-        let (namespace, added) = self.added_images(who, request)?;
-        let (rules, files) = (self.key_rules(&namespace), SecretFiles::new());
+        let Request::SetField(set) = request else {
+            return None;
+        };
+        let namespace = &set.object.namespace;
+        let (rules, files) = (self.key_rules(namespace), SecretFiles::new());
         if rules.is_empty() {
             return None;
         }
+        let added = self.added_images(who, set)?;
         for query in &added {
-            if let Err(failure) = self.verify_image(&namespace, query, &files, &rules).await {
+            if let Err(failure) = self.verify_image(namespace, query, &files, &rules).await {
                 return Some(Refusal {
                     code: Code::SecurityViolation.into(),
                     message: failure.delay.message,
@@ -73,15 +77,8 @@ impl Kernel {
 
     /// The images that a request adds to an object. A caller without the role for it gets `None`,
     /// and so cannot make this member contact a registry; its request is refused later.
-    fn added_images(
-        &self,
-        who: &Requester,
-        request: &Request,
-    ) -> Option<(Namespace, Vec<ImageQuery>)> {
-        let Request::SetField(set) = request else {
-            return None;
-        };
-        let (state, command) = (self.state(), Command::from(request.clone()));
+    fn added_images(&self, who: &Requester, set: &SetField) -> Option<Vec<ImageQuery>> {
+        let (state, command) = (self.state(), Command::from(Request::SetField(set.clone())));
         let (role, scope) = command.required_role(&state)?;
         self.rules(&state).authorize(who, &[role], &scope).ok()?;
         let (key, after) = command.manual_change(&state)?;
@@ -92,6 +89,6 @@ impl Kernel {
         let known = images_of(&before, &reader.programs(&before));
         let images = images_of(&after, &programs).into_iter().map(|it| it.1);
         let added = images.filter(|new| known.iter().all(|it| it.1.image != new.image));
-        Some((key.namespace.clone(), added.collect()))
+        Some(added.collect())
     }
 }
