@@ -310,6 +310,7 @@ fn supervised_spec(spec: &Spec) -> Option<SourceSpec> {
     let mut spec = SourceSpec::from_spec(spec).ok()?;
     if let Some(instance) = &mut spec.instance {
         (instance.revision, instance.content, instance.rollback) = (None, None, false);
+        instance.committed = None;
     }
     Some(spec)
 }

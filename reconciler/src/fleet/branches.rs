@@ -1,6 +1,6 @@
 //! Lists the branches of a fleet, and turns them into its desired objects.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use kelson_model::code::Code;
@@ -20,7 +20,7 @@ use crate::sync::retry::{PassError, blocking};
 /// Maximum number of branches that a pattern matches.
 const MAX_BRANCHES: usize = 2000;
 
-/// The branches that match a fleet's pattern.
+/// The branches that match a fleet's pattern, or have an instance.
 #[derive(Default)]
 pub(crate) struct BranchList {
     /// The branches, or why they are unknown. `None` before the first answer.
@@ -39,7 +39,8 @@ impl BranchList {
     /// have changed.
     pub(crate) async fn refresh(
         &mut self,
-        fleet: &Fleet,
+        (source, fleet): (&str, &Fleet),
+        mirror: &Mirror,
         git: &Arc<GitSource>,
         upstream: Option<&Upstream>,
     ) -> Result<bool, PassError> {
@@ -58,7 +59,10 @@ impl BranchList {
             }
         };
         let matching = |tips: Arc<BTreeMap<String, Revision>>| {
-            let all = tips.iter().filter(|it| pattern.branch_name(it.0).is_some());
+            let live = mirror.instances_of(source);
+            let live: BTreeSet<&str> = live.filter_map(|it| it.1.instance.branch()).collect();
+            let is_listed = |name: &str| live.contains(name) || pattern.branch_name(name).is_some();
+            let all = tips.iter().filter(|it| is_listed(it.0));
             let branches = Vec::from_iter(all.map(|(name, tip)| Branch {
                 name: name.clone(),
                 tip: tip.clone(),

@@ -33,7 +33,8 @@ pub struct BranchSelection {
 }
 
 /// Selects the instances. `live` has the existing ones, each with whether it is pinned or
-/// suspended, which keeps it beyond the end of its branch. Without a listing, all stay as they are.
+/// suspended, which keeps it beyond the end of its branch. The listing has the branches that match
+/// or have an instance. Without one, all stay as they are.
 ///
 /// An existing instance precedes any new one, both for `max` and for its name. No branch gets a
 /// namespace that another source uses, or the secrets of one that has another source's.
@@ -65,12 +66,31 @@ pub fn select_branches(
     let max = fleet.each.max.unwrap_or(Each::DEFAULT_MAX) as usize;
     let mut expired = Vec::new();
     for branch in all {
-        let Some(name) = fleet.branches().and_then(|it| it.branch_name(&branch.name)) else {
-            continue;
+        let own = existing.get(branch.name.as_str()).copied();
+        let name = fleet.branches().and_then(|it| it.branch_name(&branch.name));
+        let name = match (own, name) {
+            (None, None) => continue,
+            (None, Some(name)) => name,
+            (Some(own), Some(_)) => own.name.clone(),
+            // A mistake in the pattern must not delete the volumes of every instance.
+            (Some(own), None) => {
+                let message = format!(
+                    "`each.branches` no longer matches {}, so its instance gets no new commits",
+                    branch.name
+                );
+                let hint = "correct the pattern, or delete the branch to delete its instance";
+                selection.warnings.push((message, hint));
+                chosen.insert(own.name.clone(), own.clone());
+                continue;
+            }
         };
-        let is_new = !existing.contains_key(branch.name.as_str());
-        let lifetime = fleet.each.expire_after;
-        let end = branch.committed.zip(lifetime);
+        let (is_new, lifetime) = (own.is_none(), fleet.each.expire_after);
+        // A reset to an old commit does not expire an instance.
+        let earlier = own.and_then(|it| it.committed);
+        let committed = branch
+            .committed
+            .map(|at| earlier.map_or(at, |it| it.max(at)));
+        let end = committed.zip(lifetime);
         let end = end.map(|(at, lifetime)| WallTime(at.0.saturating_add(lifetime.0)));
         if end.is_some_and(|it| it <= now) {
             expired.push(branch.name.as_str());
@@ -88,6 +108,10 @@ pub fn select_branches(
                 let message = format!("the branch {other} also has the name {name}");
                 (message, "rename one of them")
             }),
+            Ok(_) if observed.contains_key(&fleet.key_of(&name)) => {
+                let message = format!("{} already exists", fleet.key_of(&name));
+                Some((message, "rename the branch"))
+            }
             Ok(_) if chosen.len() >= max => {
                 let message = format!("the limit of {max} instances is reached");
                 Some((message, "delete a branch, or raise `each.max`"))
@@ -105,6 +129,7 @@ pub fn select_branches(
         selection.wake = selection.wake.into_iter().chain(end).min();
         let instance = Instance {
             revision: Some(branch.tip.clone()),
+            committed: committed.or(earlier),
             ..fleet.instance(&name, InstanceOrigin::Branch(branch.name.clone()))
         };
         chosen.insert(name, instance);
@@ -114,7 +139,7 @@ pub fn select_branches(
             0 => format!("the branch {first} has expired"),
             more => format!("the branch {first} and {more} more have expired"),
         };
-        let hint = "a new commit deploys a branch again; delete those that are finished";
+        let hint = "the date of the last commit counts: push a new one, or delete the branch";
         selection.warnings.push((message, hint));
     }
     let instances = chosen.into_values().map(|instance| Instance {
@@ -217,7 +242,10 @@ mod tests {
 
     #[test]
     fn an_instance_ends_with_its_branch_unless_it_is_suspended_or_the_listing_has_failed() {
-        let (live, expired) = (instance("a"), [branch("a", 10_000)]);
+        let (mut live, expired) = (instance("a"), [branch("a", 10_000)]);
+        // It has had a recent commit, and is reset to an old one.
+        assert_eq!(names(&select(Some(&expired), &[(&live, false)])), ["a"]);
+        live.committed = expired[0].committed;
         for listing in [&expired[..], &[]] {
             assert!(
                 select(Some(listing), &[(&live, false)])
@@ -227,6 +255,19 @@ mod tests {
             assert_eq!(names(&select(Some(listing), &[(&live, true)])), ["a"]);
         }
         assert_eq!(select(None, &[(&live, false)]).instances[0], live);
+    }
+
+    #[test]
+    fn an_instance_stays_while_its_branch_exists_even_if_the_pattern_has_changed() {
+        let mut other = branch("a", 0);
+        other.name = "feature/a".to_owned();
+        let live = Instance {
+            from: InstanceOrigin::Branch(other.name.clone()),
+            ..instance("a")
+        };
+        let selection = select(Some(&[other]), &[(&live, false)]);
+        assert!(selection.warnings[0].0.contains("no longer matches"));
+        assert_eq!(selection.instances, [live]);
     }
 
     #[test]

@@ -105,6 +105,7 @@ impl Fleet {
             from,
             revision: None,
             content: None,
+            committed: None,
             rollback: false,
             shared_secrets: self.enclosing.clone(),
         }
@@ -143,8 +144,8 @@ impl Fleet {
     }
 
     /// The Environment of an instance. Approval and windows apply to the fleet's plan, and so not
-    /// to the instance again. A branch is confined to its namespace, and to the kinds that cannot
-    /// lift its limits.
+    /// to the instance again. A branch is confined to its namespace, without the kinds and the
+    /// host access that could lift its limits.
     ///
     /// # Errors
     /// Those of [`Self::namespace_of`].
@@ -162,6 +163,7 @@ impl Fleet {
             if let Some(Value::Array(kinds)) = may.get_mut("kinds") {
                 kinds.retain(|kind| !RESERVED_KINDS.iter().any(|it| kind.as_str() == Some(*it)));
             }
+            may.remove("hostAccess");
             may.insert("namespaces".to_owned(), json!([namespace]));
             spec.insert("may".to_owned(), may.into());
             // Its commits are not the fleet's, so nothing else would report them.

@@ -70,7 +70,8 @@ impl Reconciler {
             self.health.instances = state.rollout.least_healthy();
         }
         let upstream = self.selector.upstream.as_ref();
-        let listing = state.branches.refresh(&state.fleet, &self.git, upstream);
+        let fleet = (source.as_str(), &state.fleet);
+        let listing = (state.branches).refresh(fleet, &self.mirror, &self.git, upstream);
         self.is_dirty |= listing.await?;
         Ok(())
     }

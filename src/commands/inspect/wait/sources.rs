@@ -16,6 +16,7 @@ use kelson_reconciler::source::GitSource;
 use super::fleets::Fleets;
 use super::verdict::{Verdict, WaitCondition, Wanted, evaluate};
 use crate::commands::gitops::source::{is_declared_in, resolve_name, source_names};
+use crate::exit::Exit;
 
 /// The criteria that select the relevant sources.
 pub(super) struct SourceSelector<'a> {
@@ -181,7 +182,10 @@ impl SourceSelector<'_> {
                     || names.is_empty();
                 let names = names.iter().map(String::as_str);
                 let name = match resolve_name(Some(input), names, &self.namespace) {
-                    Err(_) if is_early || fleets.may_create(input) => input.to_owned(),
+                    Err(_) if is_early => input.to_owned(),
+                    Err(it) if it.exit == Exit::Refused && fleets.may_create(input) => {
+                        input.to_owned()
+                    }
                     name => name?.to_owned(),
                 };
                 let known = all.clone().find(|it| it.name == name).cloned();

@@ -12,6 +12,7 @@ use crate::id::{Digest, Revision};
 use crate::object::{Namespace, ObjectKey};
 use crate::quantity::Millis;
 use crate::spec::Spec;
+use crate::time::WallTime;
 
 /// The reference to an instance's name.
 pub const EACH_NAME: &str = "$(each.name)";
@@ -75,6 +76,9 @@ pub struct Instance {
     /// For a file: the digest of what it renders. It keeps its revision while that is unchanged.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub content: Option<Digest>,
+    /// For a branch that expires: the date of the newest commit that it has had.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub committed: Option<WallTime>,
     /// Whether a rollback of the fleet has assigned the revision, so that no hook runs.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub rollback: bool,

@@ -17,7 +17,7 @@ use kelson_model::request::{Accept, Refusal};
 use kelson_model::source::{Pruned, Release, SourceRecord};
 use kelson_model::time::WallTime;
 
-use super::branch_volumes::{branch_instances, delete_branch_volumes};
+use super::branch_volumes::{branch_instances, check_branch_volumes, delete_branch_volumes};
 use super::report_source::with_source_prefix;
 use super::set_override::expire_overrides;
 use crate::access_scope::AccessScope;
@@ -126,6 +126,8 @@ pub(crate) fn apply(
     }
     let removals = || staged.prune.iter().chain(&command.prune);
     let tenancy = check_permissions(state, command, &staged)?;
+    let objects = staged.objects.iter().map(Arc::as_ref);
+    check_branch_volumes(state, &command.source, objects)?;
     check_overrides(state, context, command, &source, &staged)?;
     let set = staged.objects.iter().map(|desired| &desired.key);
     let seen = command.hands.as_ref();

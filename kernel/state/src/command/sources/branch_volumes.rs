@@ -1,14 +1,52 @@
 //! Deletes the volumes of a branch's instance together with it.
+//!
+//! *Guarantees*: a branch gets its first object only in a namespace without volumes, and loses
+//! volumes only where it has an object. It can therefore neither read nor delete another's.
 
+use std::collections::BTreeSet;
+
+use kelson_model::code::Code;
 use kelson_model::declared::{ENVIRONMENT, SourceSpec, declares_source, source_name};
 use kelson_model::feature::Feature;
 use kelson_model::id::VolumeId;
-use kelson_model::object::{Namespace, ObjectKey};
+use kelson_model::object::{DesiredObject, Namespace, ObjectKey};
 use kelson_model::request::{DeleteVolume, Refusal};
+use kelson_model::volume::VolumeState;
 
 use crate::command::storage::delete_volume;
 use crate::context::Context;
+use crate::reply::refusal;
 use crate::state::State;
+
+/// Whether a source has an object in a namespace.
+fn is_present(state: &State, source: &str, namespace: &Namespace) -> bool {
+    let mut objects = state.objects.values();
+    objects.any(|it| it.key.namespace == *namespace && it.source.as_deref() == Some(source))
+}
+
+/// Refuses the first objects of a branch in a namespace that already has volumes.
+pub(super) fn check_branch_volumes<'a>(
+    state: &State,
+    source: &str,
+    objects: impl Iterator<Item = &'a DesiredObject>,
+) -> Result<(), Refusal> {
+    let instance = state.instance(source);
+    if instance.is_none_or(|(_, it)| it.branch().is_none()) {
+        return Ok(());
+    }
+    let namespaces: BTreeSet<&Namespace> = objects.map(|it| &it.key.namespace).collect();
+    for namespace in namespaces {
+        let mut volumes = state.volumes.values();
+        if volumes.any(|it| it.object.namespace == *namespace && it.state != VolumeState::Going)
+            && !is_present(state, source, namespace)
+        {
+            let message = format!("the namespace {namespace} has volumes from before this branch");
+            let hint = "rename the branch, or delete those volumes";
+            return Err(refusal(Code::BeyondRights, message, hint));
+        }
+    }
+    Ok(())
+}
 
 /// The instances of branches that these removals can delete, each with its namespace.
 pub(super) fn branch_instances<'a>(
@@ -26,8 +64,14 @@ pub(super) fn branch_instances<'a>(
         spec.instance.as_ref()?.branch()?;
         let namespace = spec.target_namespace()?;
         // Its permissions may have been revoked since.
-        let tenancy = state.tenancy(&source_name(key))?;
-        tenancy.covers(&namespace).then(|| (key.clone(), namespace))
+        let source = source_name(key);
+        let is_own = state.tenancy(&source)?.covers(&namespace)
+            && state
+                .volumes
+                .values()
+                .any(|it| it.object.namespace == namespace)
+            && is_present(state, &source, &namespace);
+        is_own.then(|| (key.clone(), namespace))
     });
     instances.collect()
 }

@@ -81,6 +81,34 @@ fn the_volumes_of_a_branch_go_with_it_and_those_of_a_file_stay() {
 }
 
 #[test]
+fn a_branch_can_neither_use_nor_delete_a_volume_from_before_it() {
+    let mut world = with_fleet();
+    let db = service_in("shops/a", "db");
+    let objects = || vec![desired(&db, with_volume(spec("db", 1), 1))];
+    let remove = |world: &mut World, declaration: DesiredObject| {
+        let removal = world.stage(FLEET, Vec::new(), vec![declaration.key]);
+        world.done(removal);
+    };
+    let file = instance(json!({"file": "a"}), "shops");
+    accept(&mut world, FLEET, vec![file.clone()]);
+    accept(&mut world, INSTANCE, objects());
+    let agent = world.attach(volume_agent(4, 4096));
+    let task = world.launch(&db, 0, agent);
+    world.report_state(task, TaskState::Running);
+    remove(&mut world, file);
+
+    let mut branch = instance(json!({"branch": "a"}), "shops");
+    branch.key.name = "shops-b".to_owned();
+    accept(&mut world, FLEET, vec![branch.clone()]);
+    let web = desired(&service_in("shops/a", "web"), spec("web", 1));
+    let first = world.stage("Environment/shops-b", vec![web], Vec::new());
+    assert!(world.refused(first).message.contains("from before"));
+    remove(&mut world, branch);
+    let volume = world.state.volumes.values().next().unwrap();
+    assert_ne!(volume.state, VolumeState::Going);
+}
+
+#[test]
 fn a_suspended_fleet_suspends_its_instances() {
     let mut world = with_fleet();
     accept(
