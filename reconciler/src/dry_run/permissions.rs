@@ -5,11 +5,12 @@
 //! declarations.
 //!
 //! *Assumes:* the repository's own source has all permissions, since only a cluster knows them.
+//! The first instance of a fleet of files stands for all. Branches are not checked.
 
 use std::collections::VecDeque;
 
 use kelson_model::code::Code;
-use kelson_model::declared::{self, MAX_SOURCES, declares_source};
+use kelson_model::declared::{self, MAX_ENVIRONMENTS, MAX_SOURCES, declares_source};
 use kelson_model::source::Fault;
 use kelson_reconciler_core::manifest::{LoadedCommit, decode_lossy};
 use kelson_reconciler_core::observed::ObservedObject;
@@ -63,13 +64,14 @@ impl ManifestChecker {
         let plain = self.check(files.as_ref(), &rows, Default::default())?;
         let mut waiting = VecDeque::from(declare(&mut rows, ROOT, &plain.desired.loaded));
         let mut errors = Vec::new();
-        for _ in 0..MAX_SOURCES {
+        // A cluster accepts no more declarations than this.
+        for _ in 0..MAX_SOURCES + MAX_ENVIRONMENTS {
             let Some(name) = waiting.pop_front() else {
                 break;
             };
             let (provider, options) = (rows.repository(&name), rows.load_options(&name));
             let options = options.unwrap_or_default();
-            let is_plain = options.overlay.is_none();
+            let (is_plain, is_fleet) = (options.overlay.is_none(), options.fleet.is_some());
             let files = match rows.declaration(&provider).git {
                 None if provider == ROOT => Some(files.clone()),
                 // Its directory may exist only on the branch that it tracks.
@@ -93,7 +95,11 @@ impl ManifestChecker {
                 .iter()
                 .filter(|it| it.code == Code::BeyondRights);
             errors.extend(denied.filter(|_| is_wanted).cloned());
-            waiting.extend(declare(&mut rows, &name, &loaded));
+            let mut declared = declare(&mut rows, &name, &loaded);
+            if is_fleet {
+                declared.truncate(1);
+            }
+            waiting.extend(declared);
         }
         Ok(errors)
     }

@@ -6,25 +6,24 @@ use super::support::{SLEEPER, check, offline};
 use crate::cluster::DEADLINE;
 use crate::images::manifest;
 
-/// The Environment `prod` of a namespace, with its overlay, which deploys to `target`.
-fn prod(namespace: &str, target: &str) -> String {
-    let overlay = format!("bases: [base], namespace: {target}");
-    manifest("Overlay", namespace, &overlay)
-        + &manifest(
-            "Environment",
-            &format!("prod, namespace: {namespace}"),
-            &format!("overlay: {namespace}"),
-        )
+/// Writes the Environment `prod` of a namespace, and its overlay, which deploys to `target`.
+fn write_prod(repo: &TestRepo, namespace: &str, target: &str) {
+    let spec = format!("bases: [base], namespace: {target}");
+    let overlay = manifest("Overlay", namespace, &spec);
+    repo.write(&format!("kelson/{namespace}.yaml"), overlay)
+        .unwrap();
+    let name = format!("prod, namespace: {namespace}");
+    let environment = manifest("Environment", &name, &format!("overlay: {namespace}"));
+    repo.write(&format!("kelson/{namespace}-prod.yaml"), environment)
+        .unwrap();
 }
 
 fn two_teams() -> TestRepo {
     let repo = TestRepo::init().unwrap();
     repo.write("kelson/base/web.yaml", manifest("Service", "web", SLEEPER))
         .unwrap();
-    repo.write("kelson/default.yaml", prod("default", "shop"))
-        .unwrap();
-    repo.write("kelson/data.yaml", prod("data", "data/live"))
-        .unwrap();
+    write_prod(&repo, "default", "shop");
+    write_prod(&repo, "data", "data/live");
     repo
 }
 
@@ -76,8 +75,7 @@ fn cluster_commands_take_the_environment_of_the_selected_namespace() {
         0,
         "\"Environment/data/prod\"",
     );
-    repo.write("kelson/bank.yaml", prod("bank", "bank"))
-        .unwrap();
+    write_prod(&repo, "bank", "bank");
     check(
         cli,
         "plan --env prod -n bank -o json",
@@ -104,9 +102,11 @@ fn validate_and_the_cluster_agree_on_what_an_environment_may_manage() {
     write_site(&repo, "kelson/base");
     let dev = Dev::builder().repo(repo.path()).start().unwrap();
     let commit = |may: &str| {
-        let text = manifest("Overlay", "qa", "bases: [base], namespace: qa")
-            + &manifest("Environment", "qa", &format!("overlay: qa{may}"));
-        repo.commit_file("kelson/qa.yaml", text, "qa").unwrap();
+        let overlay = manifest("Overlay", "qa", "bases: [base], namespace: qa");
+        repo.write("kelson/overlay.yaml", overlay).unwrap();
+        let text = manifest("Environment", "qa", &format!("overlay: qa{may}"));
+        repo.write("kelson/qa.yaml", text).unwrap();
+        repo.commit("qa").unwrap();
     };
     for (may, denial) in [
         (
@@ -133,6 +133,22 @@ fn validate_and_the_cluster_agree_on_what_an_environment_may_manage() {
         objects.any(|it| it["kind"] == "Route")
     };
     dev.wait_until("the Route", DEADLINE, has_route).unwrap();
+}
+
+#[test]
+fn validate_checks_the_permissions_of_a_fleets_instances() {
+    let repo = TestRepo::init().unwrap();
+    write_site(&repo, "kelson/base");
+    let overlay = manifest("Overlay", "app", "bases: [base]");
+    repo.write("kelson/app.yaml", overlay).unwrap();
+    repo.write("customers/acme.yaml", "labels: {ring: canary}\n")
+        .unwrap();
+    for (may, code, expected) in [(", may: {kinds: [Service]}", 1, "Route"), ("", 0, "valid")] {
+        let spec = format!("overlay: app, each: {{files: 'customers/*.yaml'}}{may}");
+        let text = manifest("Environment", "customers", &spec);
+        repo.write("kelson/customers.yaml", text).unwrap();
+        check(&offline(&repo), "validate", code, expected);
+    }
 }
 
 #[test]
