@@ -10,7 +10,7 @@ use kelson_model::pool::{AGENT_POOL, PoolSize};
 use kelson_model::view::List;
 use kelson_scheduling::preview::Fork;
 use kelson_scheduling::preview::pool_sizes::pool_sizes;
-use tokio::time::timeout;
+use tokio::time::timeout_at;
 
 use super::previews::run_on_thread;
 use crate::api::http::{HttpError, HttpResult, reply};
@@ -27,7 +27,15 @@ pub(crate) async fn list(Shared(kernel): Shared<Kernel>) -> HttpResult {
 
 /// The sizes for a scrape of the leader.
 pub(super) async fn for_scrape(kernel: &Kernel) -> Vec<PoolSize> {
-    let own = kernel.clone();
+    let (cache, own) = (kernel.metrics().pools(), kernel.clone());
+    let deadline = tokio::time::Instant::now() + SCRAPE_TIMEOUT;
+    // Scrapes must not queue up behind a slow computation.
+    let is_busy = timeout_at(deadline, cache.computing.acquire())
+        .await
+        .is_err();
+    if is_busy {
+        return cache.recent().unwrap_or_default();
+    }
     // A slow computation outlives this scrape and serves the next. The preview timeout bounds it.
     let computing = tokio::spawn(async move {
         let sizes = current(&own).await;
@@ -36,9 +44,9 @@ pub(super) async fn for_scrape(kernel: &Kernel) -> Vec<PoolSize> {
             tracing::warn!(error, "cannot compute the sizes of the pools");
         })
     });
-    match timeout(SCRAPE_TIMEOUT, computing).await {
+    match timeout_at(deadline, computing).await {
         Ok(Ok(Ok(sizes))) => sizes,
-        Ok(Ok(Err(_)) | Err(_)) | Err(_) => kernel.metrics().pools().recent().unwrap_or_default(),
+        Ok(Ok(Err(_)) | Err(_)) | Err(_) => cache.recent().unwrap_or_default(),
     }
 }
 
