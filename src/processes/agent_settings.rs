@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use anyhow::Result;
 use clap::Args;
 use kelson_agent::AgentConfig;
-use kelson_model::agent::{EPHEMERAL, PortRange, check_devices};
+use kelson_model::agent::{DEPARTING, EPHEMERAL, PortRange, check_devices};
 use kelson_model::quantity::{Bytes, MilliCpus, Millis};
 use kelson_model::resources::Amount;
 use serde::{Deserialize, Serialize};
@@ -156,6 +156,13 @@ impl Settings {
 
     /// Overrides the defaults of a configuration.
     pub(super) fn apply(self, config: &mut AgentConfig) -> Result<()> {
+        if self.attributes.iter().any(|it| it.0 == DEPARTING) {
+            let message = format!("the agent sets the attribute {DEPARTING} itself");
+            return Err(Failure::usage(message).with_hint("omit it").into());
+        }
+        if self.drain_timeout.is_some() && self.drain_timeout().is_none() {
+            tracing::warn!("--drain-timeout has no effect without --ephemeral");
+        }
         if let Some(name) = self.name {
             config.name = name;
         }
@@ -229,6 +236,8 @@ mod tests {
             parse("").or_saved(directory.path(), &unset).unwrap(),
             parse(rest)
         );
+        let permanent = parse("").or_saved(directory.path(), &["ephemeral".to_owned()]);
+        assert_eq!(permanent.unwrap().drain_timeout(), None);
     }
 
     #[test]

@@ -293,6 +293,10 @@ fn volumes_go_to_permanent_nodes_unless_the_workload_allows_others() {
         (world.tasks("Service/cache").len(), needed(&world)),
         (1, vec![2, 1])
     );
+    let mut averse = stored(1, json!([]));
+    averse["placement"]["preferences"] = json!([{"attribute": EPHEMERAL, "unlike": "true"}]);
+    deploy(&mut world, "Service/queue", &averse);
+    assert_eq!(world.tasks("Service/queue").len(), 0);
 }
 
 #[test]

@@ -7,6 +7,7 @@
 
 use kelson_model::agent::{AgentState, EPHEMERAL};
 use kelson_model::feature::Feature;
+use kelson_model::placement::{Constraint, Rule};
 use kelson_model::quantity::Millis;
 use kelson_model::template::TaskTemplate;
 use kelson_model::time::ClusterTime;
@@ -33,13 +34,16 @@ impl State {
     }
 
     /// Whether a template's new volumes must avoid some agents, because those are ephemeral. A
-    /// template that names the attribute decides for itself.
+    /// template that requires or prefers them accepts the risk.
     pub fn avoids_ephemeral_agents(&self, template: &TaskTemplate) -> bool {
         let placement = &template.placement;
         let mut rules = placement.constraints.iter().chain(&placement.preferences);
+        let asks_for_them = |it: &Constraint| {
+            it.attribute == EPHEMERAL && matches!(it.rule(), Some(Rule::Is("true") | Rule::Like(_)))
+        };
         self.has(Feature::EphemeralAgents)
             && self.directory.fleet().ephemeral > 0
-            && rules.all(|it| it.attribute != EPHEMERAL)
+            && !rules.any(asks_for_them)
     }
 
     /// Whether an unreachable ephemeral agent is to be marked gone.
