@@ -12,6 +12,7 @@ use kelson_state::object::Object;
 use kelson_state::placement::{Matchers, attribute, scalar_size};
 use kelson_state::record::Agent;
 use kelson_state::{State, TaskRef};
+use serde::Deserialize as _;
 
 use crate::per_agent::per_agent_objects;
 
@@ -78,7 +79,7 @@ impl<'a> Pool<'a> {
         object: &'a Object,
         per_agent: &BTreeSet<&ObjectKey>,
     ) -> Option<Self> {
-        let spec: PoolSpec = serde_json::from_str(object.spec.text()).ok()?;
+        let spec = PoolSpec::deserialize(object.spec.value()).ok()?;
         let listed = spec.ingress.as_ref().and_then(|it| it.agents.as_ref());
         let is_selected = |agent: &&Agent| {
             let matches = |(name, pattern): (&String, &String)| {
