@@ -12,7 +12,7 @@ use super::variables::VARIABLE_PREFIX;
 use crate::manifest::diagnostics::error::SpanError;
 use crate::manifest::yaml::lines::Lines;
 use crate::manifest::yaml::parse::{decode, read};
-use crate::manifest::yaml::tree::Node;
+use crate::manifest::yaml::tree::{Content, Node};
 
 /// What selecting and updating the images of an overlay needs to know about it.
 #[derive(Debug)]
@@ -72,9 +72,7 @@ impl OverlayImages {
         Some(Self {
             path: path.to_owned(),
             name: text_at(document, "/metadata/name")?.to_owned(),
-            deploys: document
-                .at("/spec/deploy")
-                .is_some_and(|it| it.to_json() == true),
+            deploys: document.at("/spec/deploy").is_some_and(is_true),
             bases: bases
                 .filter_map(|it| resolve_relative(path, it.as_text()?))
                 .collect(),
@@ -107,6 +105,10 @@ impl TrackedImage {
             ..self.place.clone()
         }
     }
+}
+
+fn is_true(node: &Node) -> bool {
+    matches!(&node.content, Content::Scalar(it) if it.to_json() == true)
 }
 
 fn text_at<'a>(node: &'a Node, pointer: &str) -> Option<&'a str> {
