@@ -110,16 +110,16 @@ fn slow_delivery_only_images_that_cosign_signed_with_a_listed_key_are_accepted()
 }
 
 /// Gitea with the user `ada` and the empty repository `ada/shop`.
-struct Gitea {
+pub(crate) struct Gitea {
     process: Child,
-    origin: String,
-    token: String,
+    pub(crate) origin: String,
+    pub(crate) token: String,
     _folder: TempDir,
     _ports: PortRange,
 }
 
 impl Gitea {
-    fn start() -> Self {
+    pub(crate) fn start() -> Self {
         let (folder, ports) = (TempDir::new().unwrap(), PortRange::take().unwrap());
         let (home, port) = (folder.path(), ports.nth(0));
         let origin = format!("http://127.0.0.1:{port}");
@@ -163,13 +163,14 @@ impl Gitea {
              [server]\nHTTP_ADDR = 127.0.0.1\nHTTP_PORT = {port}\n\
              ROOT_URL = http://127.0.0.1:{port}/\nDISABLE_SSH = true\nOFFLINE_MODE = true\n\
              [database]\nDB_TYPE = sqlite3\n[security]\nINSTALL_LOCK = true\n\
+             [webhook]\nALLOWED_HOST_LIST = loopback\n\
              [cron]\nENABLED = false\n[cron.update_checker]\nENABLED = false\n\
              [actions]\nENABLED = false\n[picture]\nDISABLE_GRAVATAR = true\n[log]\nLEVEL = Error\n",
             home.display()
         )
     }
 
-    fn api(&self, method: &str, path: &str, body: &Value) -> Value {
+    pub(crate) fn api(&self, method: &str, path: &str, body: &Value) -> Value {
         let mut curl = command("curl");
         curl.args(["--silent", "--noproxy", "*", "--request", method])
             .args(["--header", "content-type: application/json", "--header"])

@@ -16,7 +16,7 @@ use crate::cluster::{Cluster, DEADLINE};
 use crate::images::{fails, manifest};
 
 pub(crate) const OVERLAY: &str = "kelson/staging.yaml";
-const SECRET: &str = "a-secret-of-some-length";
+pub(crate) const SECRET: &str = "a-secret-of-some-length";
 
 /// A key, an image, and its signature as cosign 3.0.4 made it.
 const KEY: &str = "-----BEGIN PUBLIC KEY-----
@@ -96,6 +96,11 @@ impl Listening {
         let (repo, source) = (&self.cluster.repo, manifest("Source", "shop", &spec));
         repo.commit_file("kelson/shop.yaml", source, "shop")
             .unwrap();
+    }
+
+    /// The webhook of that source.
+    pub(crate) fn url(&self) -> String {
+        format!("http://127.0.0.1:{}/hooks/Source/shop", self.ports.nth(0))
     }
 
     /// Announces a push as a registry does.

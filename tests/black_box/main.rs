@@ -59,6 +59,7 @@ mod placement;
 mod policy_change;
 mod policy_matrix;
 mod policy_restore;
+mod previews;
 mod priorities;
 mod recovery;
 mod releases;

@@ -1,4 +1,4 @@
-//! Lists the branches of a fleet, and turns them into its desired objects.
+//! Lists the branches or pull requests of a fleet, and turns them into its desired objects.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -8,9 +8,15 @@ use kelson_model::id::Revision;
 use kelson_model::object::Origin;
 use kelson_model::source::Fault;
 use kelson_model::time::WallTime;
-use kelson_reconciler_core::fleet::{Branch, Fleet, select_branches};
+use kelson_reconciler_core::fleet::{
+    Branch, Fleet, pull_request_branch, pull_request_number, select_branches,
+};
 use kelson_reconciler_core::manifest::LoadedObject;
+use kelson_reconciler_core::review::PreviewComments;
+use tokio::sync::Notify;
 
+use super::comments::comments;
+use super::pull_requests::{ForgeStatus, PullRequestFeed};
 use crate::load::desired::DesiredState;
 use crate::observed::mirror::Mirror;
 use crate::revision::target_revision::Upstream;
@@ -19,6 +25,8 @@ use crate::sync::retry::{PassError, blocking};
 
 /// Maximum number of branches that a pattern matches.
 const MAX_BRANCHES: usize = 2000;
+const RECEIVER_HINT: &str = "set a receiver with `kelson config set receiver NAME forge=… api=… \
+    repository=… api-token=@FILE sources=…`, whose token can read and comment on pull requests";
 
 /// The branches that match a fleet's pattern, or have an instance.
 #[derive(Default)]
@@ -27,7 +35,13 @@ pub(crate) struct BranchList {
     listed: Option<Result<Vec<Branch>, String>>,
     /// The times of their commits; `None` for one that could not be read.
     times: BTreeMap<Revision, Option<WallTime>>,
+    /// For a fleet of pull requests: its forge, and the status that `listed` is from.
+    feed: Option<PullRequestFeed>,
+    forge: ForgeStatus,
 }
+
+/// The tips of branches by name, or why they are unknown.
+type Tips = Result<Arc<BTreeMap<String, Revision>>, String>;
 
 impl BranchList {
     /// Allows the commits that could not be read to be tried again.
@@ -35,19 +49,63 @@ impl BranchList {
         self.times.retain(|_, time| time.is_some());
     }
 
-    /// Reads the branches of a local repository, or those of the last fetch. Returns whether they
-    /// have changed.
+    /// The commits of the selected pull requests, once the forge has answered.
+    fn pull_requests(
+        &mut self,
+        (source, fleet): (&str, &Fleet),
+        mirror: &Mirror,
+        upstream: Option<&Upstream>,
+        changed: &Arc<Notify>,
+    ) -> Option<Tips> {
+        let Some(upstream) = upstream else {
+            return Some(Err(
+                "a --repo repository has none; add it as a Source".to_owned()
+            ));
+        };
+        let live = mirror.instances_of(source).filter_map(|(_, it)| {
+            let number = pull_request_number(it.instance.branch()?)?;
+            Some((number, it.instance.revision.as_ref()?))
+        });
+        let live: BTreeMap<u64, &Revision> = live.collect();
+        if self.feed.is_none() {
+            let status = upstream.fetch_status.borrow().clone();
+            let receiver = fleet.each.pull_requests.as_ref()?.forge.clone();
+            let forge = status.remote.as_ref()?.forge(receiver);
+            let names = PreviewComments {
+                fleet: source,
+                label: fleet.label(),
+            };
+            let signals = (status.starts.subscribe(), Arc::clone(changed));
+            let numbers = live.keys().copied().collect();
+            self.feed = Some(PullRequestFeed::start(forge, names, numbers, signals));
+        }
+        self.forge = self.feed.as_ref()?.status();
+        Some(self.forge.listed.clone()?.map(|selected| {
+            let tips = selected.into_iter().filter_map(|(number, it)| {
+                let tip = it
+                    .approved
+                    .or_else(|| live.get(&number).copied().cloned())?;
+                Some((pull_request_branch(number), tip))
+            });
+            Arc::new(tips.collect())
+        }))
+    }
+
+    /// Reads the branches of a local repository, those of the last fetch, or the last listing of
+    /// pull requests. Returns whether they have changed. `changed` is notified of a new listing.
     pub(crate) async fn refresh(
         &mut self,
         (source, fleet): (&str, &Fleet),
         mirror: &Mirror,
-        git: &Arc<GitSource>,
-        upstream: Option<&Upstream>,
+        (git, upstream): (&Arc<GitSource>, Option<&Upstream>),
+        changed: &Arc<Notify>,
     ) -> Result<bool, PassError> {
         let Some(pattern) = fleet.branches() else {
             return Ok(false);
         };
+        let has_requests = fleet.each.pull_requests.is_some();
         let tips = match upstream {
+            _ if has_requests => self.pull_requests((source, fleet), mirror, upstream, changed),
             Some(upstream) => {
                 let listed = upstream.fetch_status.borrow().branches.clone();
                 listed.map(|it| it.map_err(|error| error.to_string()))
@@ -68,7 +126,7 @@ impl BranchList {
                 tip: tip.clone(),
                 committed: None,
             }));
-            if tips.is_empty() {
+            if tips.is_empty() && !has_requests {
                 Err("the repository reports no branch at all".to_owned())
             } else if branches.len() > MAX_BRANCHES {
                 Err(format!("more than {MAX_BRANCHES} match"))
@@ -110,9 +168,27 @@ impl BranchList {
         let listing = self.listed.as_ref().and_then(|it| it.as_deref().ok());
         let mut selection = select_branches(fleet, listing, &live, mirror.objects(), now);
         if let Some(Err(why)) = &self.listed {
-            let message = format!("the branches cannot be listed, so no instance changes: {why}");
-            let hint = "check the repository with `kelson source fetch`";
+            let (what, hint) = match fleet.each.pull_requests {
+                Some(_) => ("pull requests", RECEIVER_HINT),
+                None => (
+                    "branches",
+                    "check the repository with `kelson source fetch`",
+                ),
+            };
+            let message = format!("the {what} cannot be listed, so no instance changes: {why}");
             selection.warnings.push((message, hint));
+        }
+        let comment_error = self.forge.comment_error.clone();
+        selection
+            .warnings
+            .extend(comment_error.map(|it| (it, RECEIVER_HINT)));
+        if let (Some(feed), Some(Ok(candidates))) = (&self.feed, &self.forge.listed) {
+            feed.set_comments(comments(
+                (source, fleet),
+                (candidates, &selection),
+                mirror,
+                now,
+            ));
         }
         let warnings = selection.warnings.into_iter();
         let warnings = warnings.map(|it| Fault::for_file(Code::SuspiciousValue, "", it.0, it.1));

@@ -19,7 +19,7 @@ use super::port::Blocked;
 use super::repository::reading;
 use super::rollbacks::tag_of;
 use super::selection::{Check, Entry};
-use crate::notify::{DeliveryError, PullRequestState, PullRequests};
+use crate::notify::{DeliveryError, ForgeAccess, ForgeReceiver, PullRequestState};
 use crate::remote::{Fetched, NewCommit, Push, RemoteError, Verified, next_fetch_delay};
 
 /// How often the state of a pull request is read.
@@ -235,7 +235,9 @@ async fn open_request(
         return Ok(Outcome::Moved(base.revision));
     }
     let (source, branch) = (&repository.source, update.branch());
-    let requests = PullRequests::connect(&repository.home.credentials, receiver, source).await?;
+    let receiver = ForgeReceiver::Named(receiver.to_owned());
+    let forge = ForgeAccess::new(&repository.home.credentials, receiver, source);
+    let requests = forge.connect().await?;
     let request = match requests.find(&branch, &base.label).await? {
         Some(request) => request,
         None => {

@@ -58,7 +58,7 @@ impl Forge {
         }
     }
 
-    async fn upsert(
+    pub(super) async fn upsert(
         &self,
         fetcher: &Fetcher,
         request: u64,

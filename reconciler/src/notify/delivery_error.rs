@@ -49,7 +49,7 @@ impl DeliveryError {
     }
 
     /// The minimum delay before a retry, or `None` if retrying would not help.
-    pub(super) fn retry_delay(&self) -> Option<Duration> {
+    pub(crate) fn retry_delay(&self) -> Option<Duration> {
         match self {
             Self::Permanent(_) => None,
             Self::Transient(_) => Some(Duration::ZERO),

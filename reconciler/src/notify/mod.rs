@@ -5,12 +5,14 @@
 //!
 //! Read `notifier.rs` first (queues and retries), then `receiver.rs` (the directory). `webhook.rs`,
 //! `command.rs` and `forge.rs` are the transports. `format.rs` has the bodies of webhooks.
-//! `comment.rs` posts a plan to a merge request, for the CLI, and `pull_request.rs` opens one.
+//! `comment.rs` posts a comment to a pull request, and `pull_request.rs` lists and opens those,
+//! through the receiver that `forge_access.rs` finds.
 
 mod command;
 mod comment;
 mod delivery_error;
 mod forge;
+mod forge_access;
 mod format;
 mod github_app;
 mod health;
@@ -23,5 +25,6 @@ mod webhook;
 pub use comment::Posted;
 pub use delivery_error::DeliveryError;
 pub use forge::{Forge, ForgeKind};
+pub(crate) use forge_access::{ForgeAccess, ForgeReceiver};
 pub use notifier::{DeliveryHandle, DeliveryLimits, Notifier};
-pub(crate) use pull_request::{PullRequestState, PullRequests};
+pub(crate) use pull_request::PullRequestState;

@@ -300,7 +300,7 @@ async fn run_dispatcher(
 }
 
 /// Runs file I/O on a blocking thread.
-async fn run_blocking<T: Send + 'static>(
+pub(super) async fn run_blocking<T: Send + 'static>(
     read: impl FnOnce() -> Result<T, DeliveryError> + Send + 'static,
 ) -> Result<T, DeliveryError> {
     let read = spawn_blocking(read).await;

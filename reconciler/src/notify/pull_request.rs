@@ -1,21 +1,20 @@
-//! Finds, opens and closes the pull requests of branches, on GitHub, GitLab or Gitea.
+//! Lists, opens and closes pull requests on GitHub, GitLab or Gitea.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
+use kelson_reconciler_core::fleet::OpenPullRequest;
 use kelson_trust::Fetcher;
 use serde_json::{Value, json};
 
 use super::delivery_error::DeliveryError::{self, Permanent, Transient};
 use super::forge::{Forge, ForgeKind, Session, has_value, id_at, percent_encode};
-use super::github_app::InstallationToken;
-use super::receiver::{Receiver, ReceiverDirectory};
-use crate::credential_store::CredentialStore;
 
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
-/// Gitea's default maximum.
-const PAGE_SIZE: usize = 50;
-/// Maximum number of pages of open requests that are searched.
-const MAX_PAGES: usize = 20;
+/// The maximum of GitHub and GitLab.
+const PAGE_SIZE: usize = 100;
+/// Maximum number of open requests.
+const MAX_OPEN: usize = 2000;
 const MAX_URL_CHARS: usize = 300;
 
 /// A pull request, which GitLab calls a merge request.
@@ -36,37 +35,12 @@ pub(crate) enum PullRequestState {
 
 /// The pull requests of one repository.
 pub(crate) struct PullRequests {
-    forge: Forge,
-    fetcher: Fetcher,
+    pub(super) forge: Forge,
+    pub(super) fetcher: Fetcher,
 }
 
 impl PullRequests {
-    /// Uses the forge of a receiver, if that allows the source.
-    pub(crate) async fn connect(
-        credentials: &CredentialStore,
-        receiver: &str,
-        source: &str,
-    ) -> Result<Self, DeliveryError> {
-        let directory = ReceiverDirectory::named(credentials, receiver)?;
-        let source = source.to_owned();
-        let reading = tokio::task::spawn_blocking(move || {
-            directory.admit(&source)?;
-            let Receiver::Forge(forge, _, app) = directory.receiver()? else {
-                return Err(Permanent("it has no `forge`".to_owned()));
-            };
-            let fetcher = Fetcher::with_system_roots().map_err(|it| Transient(it.to_string()))?;
-            Ok((Self { forge, fetcher }, app))
-        });
-        let (mut requests, app) = reading.await.map_err(|it| Transient(it.to_string()))??;
-        if let Some(app) = app {
-            let installation = InstallationToken::default();
-            let token = installation.get(&app, requests.session()).await?;
-            requests.forge.token = token;
-        }
-        Ok(requests)
-    }
-
-    fn session(&self) -> Session<'_> {
+    pub(super) fn session(&self) -> Session<'_> {
         Session {
             forge: &self.forge,
             fetcher: &self.fetcher,
@@ -122,28 +96,92 @@ impl PullRequests {
         Ok(describe(&opening.await?))
     }
 
+    /// All open requests, as the forge describes them.
+    async fn pages(&self) -> Result<Vec<Value>, DeliveryError> {
+        let (list, kind, mut all) = (self.list(), self.forge.kind, Vec::new());
+        let state = if kind == ForgeKind::Gitlab {
+            "opened"
+        } else {
+            "open"
+        };
+        let mut page = 0_u32;
+        while all.len() <= MAX_OPEN {
+            page += 1;
+            let path =
+                format!("{list}?state={state}&per_page={PAGE_SIZE}&limit={PAGE_SIZE}&page={page}");
+            let Value::Array(requests) = self.session().request("GET", &path, None).await? else {
+                return Err(Transient("its response is not a list".to_owned()));
+            };
+            let count = requests.len();
+            all.extend(requests);
+            // Gitea silently lowers the size of a page to its configured maximum.
+            if count == 0 || count < PAGE_SIZE && kind != ForgeKind::Gitea {
+                return Ok(all);
+            }
+        }
+        Err(Permanent(format!(
+            "it has more than {MAX_OPEN} open pull requests"
+        )))
+    }
+
+    /// All open requests, by number.
+    pub(super) async fn all_open(&self) -> Result<BTreeMap<u64, OpenPullRequest>, DeliveryError> {
+        let all = self.pages().await?;
+        let parse = |it: &Value| Ok((self.number(it)?, self.parse_open(it)));
+        all.iter().map(parse).collect()
+    }
+
+    /// One request, unless it is closed, merged or deleted.
+    pub(super) async fn if_open(
+        &self,
+        number: u64,
+    ) -> Result<Option<OpenPullRequest>, DeliveryError> {
+        let path = format!("{}/{number}", self.list());
+        let request = match self.session().request("GET", &path, None).await {
+            Err(why) if why.status() == Some(404) => return Ok(None),
+            found => found?,
+        };
+        match request.get("state").and_then(Value::as_str) {
+            Some("closed" | "merged") => Ok(None),
+            Some(_) => Ok(Some(self.parse_open(&request))),
+            None => Err(Transient("its response has no state".to_owned())),
+        }
+    }
+
+    fn number(&self, request: &Value) -> Result<u64, DeliveryError> {
+        let field = match self.forge.kind {
+            ForgeKind::Github | ForgeKind::Gitea => "/number",
+            ForgeKind::Gitlab => "/iid",
+        };
+        id_at(request, field).map(i64::unsigned_abs)
+    }
+
+    fn parse_open(&self, request: &Value) -> OpenPullRequest {
+        let head = request.pointer(match self.forge.kind {
+            ForgeKind::Github | ForgeKind::Gitea => "/head/sha",
+            ForgeKind::Gitlab => "/sha",
+        });
+        let labels = request.get("labels").and_then(Value::as_array);
+        let labels = labels.into_iter().flatten();
+        let names = labels.filter_map(|it| it.get("name").unwrap_or(it).as_str());
+        OpenPullRequest {
+            head: head.and_then(|it| it.as_str()?.parse().ok()),
+            is_fork: self.own_branch(request).is_none(),
+            labels: names.map(str::to_owned).collect(),
+        }
+    }
+
     /// Closes the open requests of this repository's other branches that start with `prefix`.
     pub(crate) async fn close_others(&self, prefix: &str, keep: &str) -> Result<(), DeliveryError> {
-        let (open, number, method, change) = match self.forge.kind {
-            ForgeKind::Gitlab => ("opened", "/iid", "PUT", json!({"state_event": "close"})),
-            ForgeKind::Github | ForgeKind::Gitea => {
-                ("open", "/number", "PATCH", json!({"state": "closed"}))
-            }
+        let (method, change) = match self.forge.kind {
+            ForgeKind::Gitlab => ("PUT", json!({"state_event": "close"})),
+            ForgeKind::Github | ForgeKind::Gitea => ("PATCH", json!({"state": "closed"})),
         };
         let (list, mut numbers) = (self.list(), Vec::new());
-        for page in 1..=MAX_PAGES {
-            let size = format!("per_page={PAGE_SIZE}&limit={PAGE_SIZE}");
-            let path = format!("{list}?state={open}&{size}&page={page}");
-            let requests = self.session().request("GET", &path, None).await?;
-            let requests = requests.as_array().map(Vec::as_slice).unwrap_or_default();
-            for request in requests {
-                let branch = self.own_branch(request);
-                if branch.is_some_and(|it| it.starts_with(prefix) && it != keep) {
-                    numbers.push(id_at(request, number)?);
-                }
-            }
-            if requests.len() < PAGE_SIZE {
-                break;
+        for request in self.pages().await? {
+            let branch = self.own_branch(&request);
+            if branch.is_some_and(|it| it.starts_with(prefix) && it != keep) {
+                numbers.push(self.number(&request)?);
             }
         }
         for number in numbers {
@@ -166,8 +204,10 @@ impl PullRequests {
             ForgeKind::Github | ForgeKind::Gitea => ["/head/ref", "/head/repo/id", "/base/repo/id"],
             ForgeKind::Gitlab => ["/source_branch", "/source_project_id", "/target_project_id"],
         };
-        let is_own = request.pointer(from)? == request.pointer(to)?;
-        request.pointer(branch)?.as_str().filter(|_| is_own)
+        let is_own = request.pointer(from)?.as_i64()? == request.pointer(to)?.as_i64()?;
+        // With Gitea's AGit flow, any reader pushes to a request of the repository itself.
+        let branch = request.pointer(branch)?.as_str();
+        branch.filter(|it| is_own && !it.starts_with("refs/"))
     }
 }
 

@@ -66,6 +66,35 @@ impl ReceiverDirectory {
                 Self::named(credentials, name).and_then(|it| it.fields().required_file("sources"));
             sources.is_ok_and(|text| text.lines().any(|line| line.trim() == source))
         };
+        let mut names = Self::names(credentials);
+        names.retain(names_it);
+        names
+    }
+
+    /// The first forge receiver that a source may use and whose `repository` ends its URL. Blocks.
+    pub(super) fn of_url(
+        credentials: &CredentialStore,
+        source: &str,
+        url: &str,
+    ) -> Result<Self, DeliveryError> {
+        let url = url.trim_end_matches('/').to_ascii_lowercase();
+        let url = url.trim_end_matches(".git");
+        let is_own = |receiver: &Self| {
+            let repository = receiver.fields().required_file("repository").ok();
+            let host = repository.and_then(|it| url.strip_suffix(it.to_ascii_lowercase().as_str()));
+            host.is_some_and(|it| it.ends_with(['/', ':'])) && receiver.admit(source).is_ok()
+        };
+        let names = Self::names(credentials).into_iter();
+        let mut all = names.filter_map(|it| Self::named(credentials, &it).ok());
+        all.find(is_own).ok_or_else(|| {
+            Permanent(format!(
+                "no forge receiver has {source} in `sources`, and its repository in `repository`"
+            ))
+        })
+    }
+
+    /// The sorted names of all receivers, and of other local credentials. Blocks.
+    fn names(credentials: &CredentialStore) -> Vec<String> {
         let entries = std::fs::read_dir(&credentials.directory)
             .into_iter()
             .flatten();
@@ -74,7 +103,7 @@ impl ReceiverDirectory {
             .cluster
             .iter()
             .flat_map(|it| it.names(ConfigKind::Receiver));
-        let mut names: Vec<String> = names.chain(shared).filter(names_it).collect();
+        let mut names: Vec<String> = names.chain(shared).collect();
         names.sort();
         names.dedup();
         names

@@ -15,6 +15,7 @@ use super::error::RemoteError;
 use super::git_credentials::{Access, AccessIdentity};
 use super::mirror::{GitMirror, Quarantine};
 use super::signatures::{Verified, verify_commits};
+use crate::notify::{ForgeAccess, ForgeReceiver};
 
 /// How often a mirror's size is checked during a fetch.
 const SIZE_CHECK_INTERVAL: Duration = Duration::from_millis(50);
@@ -187,6 +188,13 @@ impl Remote {
     /// The bare repository. Until the first fetch its branch has no commit.
     pub fn path(&self) -> &Path {
         self.mirror.path()
+    }
+
+    /// Access to the repository's forge, through the named receiver or the one for its URL.
+    pub(crate) fn forge(&self, receiver: Option<String>) -> ForgeAccess {
+        let own = || ForgeReceiver::OfUrl(self.git.url.clone());
+        let receiver = receiver.map_or_else(own, ForgeReceiver::Named);
+        ForgeAccess::new(&self.home.credentials, receiver, &self.source)
     }
 
     /// The commit selector.

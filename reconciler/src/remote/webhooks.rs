@@ -1,11 +1,11 @@
 //! Serves the webhook endpoint through which forges and registries announce a push.
 //!
 //! *Flow.* `POST /hooks/<source>` is authenticated with the source's secret and triggers a fetch,
-//! and with it a check of the source's tracked images.
+//! and with it a check of the source's tracked images and pull requests.
 //!
 //! *Guarantees.* A payload names nothing to fetch, so a request can only cause requests to the
-//! Source's own URL and registries. An unauthenticated client gets the same response whether or not
-//! a source exists. Connections are limited in number, size and time.
+//! Source's own URL, registries and forge. An unauthenticated client gets the same response whether
+//! or not a source exists. Connections are limited in number, size and time.
 //!
 //! *Assumes.* The receiver coalesces triggers, and a proxy terminates TLS.
 //!

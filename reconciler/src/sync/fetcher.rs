@@ -27,6 +27,8 @@ pub(crate) struct FetchStatus {
     pub(crate) fetched: Option<Result<Fetched, RemoteError>>,
     /// The tips of its branches at the last fetch, if a fleet needs them.
     pub(crate) branches: Option<Result<Arc<BTreeMap<String, Revision>>, RemoteError>>,
+    /// Signals the start of each fetch, also of one that changes nothing else here.
+    pub(crate) starts: watch::Sender<()>,
 }
 
 /// What the supervisor asks of a fetcher.
@@ -53,6 +55,7 @@ pub(crate) async fn run_fetches(
     let mut known: Option<Arc<Remote>> = None;
     loop {
         let on_end = on_fetch(&source);
+        status.borrow().starts.send_replace(());
         let opened = match (identity.clone(), known.take()) {
             (Err(denial), _) => Err(denial),
             (Ok(_), Some(remote)) => Ok(remote),

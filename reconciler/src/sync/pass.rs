@@ -221,7 +221,7 @@ impl Reconciler {
         self.mark_dirty();
     }
 
-    /// Notified when a registry lookup or a download has an update.
+    /// Notified when a registry lookup, a download or a forge has an update.
     pub(crate) fn downloads(&self) -> Arc<Notify> {
         Arc::clone(&self.images.changed)
     }

@@ -127,7 +127,7 @@ pub(crate) const SUITES: &[Suite] = &[
     },
     Suite {
         name: "delivery",
-        about: "signs images with cosign, and commits their updates to Gitea",
+        about: "signs images with cosign, and follows their updates and previews on Gitea",
         tests: &["::slow_delivery_"],
         prepare: |root, runner| add_tools(&["cosign", "gitea"], root, runner),
     },

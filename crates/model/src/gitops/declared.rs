@@ -11,7 +11,9 @@ mod inheritance;
 mod route_grants;
 mod selection;
 
-pub use fleet::{EACH_COMMIT, EACH_NAME, Each, FleetStep, Instance, InstanceOrigin, is_fleet};
+pub use fleet::{
+    EACH_COMMIT, EACH_NAME, Each, FleetStep, Instance, InstanceOrigin, PullRequestFilter, is_fleet,
+};
 pub use inheritance::{effective_spec, parent_of};
 pub use selection::selection_digest;
 

@@ -281,6 +281,10 @@ fn remove_source(state: &mut State, context: &Context, declaring: &Object) {
             None => remove_object(state, context, &it.key).map(|(_, change)| change),
         });
     let changes: Vec<Change> = gone.collect();
+    let namespace = spec.target_namespace();
+    if let Some(namespace) = namespace.filter(|it| is_branch && parent.covers(it)) {
+        state.drop_certificates(&namespace);
+    }
     let (gone, orphaned) = (changes.len(), orphaned.len());
     let message = format!("source {name} is removed: {gone} deleted, {orphaned} orphaned");
     state.push_history(Happening {

@@ -6,7 +6,7 @@ use kelson_model::code::Code;
 use kelson_model::declared::Tenancy;
 use kelson_model::feature::Feature;
 use kelson_model::host_claims::{self, HostClaims};
-use kelson_model::object::ObjectKey;
+use kelson_model::object::{Namespace, ObjectKey};
 use kelson_model::pool::{AGENT_POOL, PoolSpec};
 use kelson_model::request::Refusal;
 use kelson_model::route::{ROUTE, RouteSpec};
@@ -127,6 +127,19 @@ impl State {
             }
         }
         claims
+    }
+
+    /// Deletes the certificates of a namespace that has no Route. They would otherwise stay until
+    /// they expire.
+    pub(crate) fn drop_certificates(&mut self, namespace: &Namespace) {
+        let is_used = (self.objects_of_kind(ROUTE))
+            .any(|(key, object)| key.namespace == *namespace && !object.is_removed);
+        let unused = self.acme.iter().filter(|(owner, record)| {
+            !is_used && owner.namespace == *namespace && record.certificate.is_some()
+        });
+        for owner in Vec::from_iter(unused.map(|it| it.0.clone())) {
+            self.put_acme(&owner, None);
+        }
     }
 
     pub(crate) fn put_acme(&mut self, owner: &ObjectKey, record: Option<Arc<AcmeRecord>>) {

@@ -28,6 +28,8 @@ pub struct BranchSelection {
     pub instances: Vec<Instance>,
     /// What a user may not expect, each as a message and a hint.
     pub warnings: Vec<(String, &'static str)>,
+    /// Why a branch has no instance, by its name.
+    pub omitted: BTreeMap<String, String>,
     /// When the next instance expires.
     pub wake: Option<WallTime>,
 }
@@ -65,6 +67,10 @@ pub fn select_branches(
     let mut chosen = BTreeMap::from_iter(kept.map(|(it, _)| (it.name.clone(), (*it).clone())));
     let max = fleet.each.max.unwrap_or(Each::DEFAULT_MAX) as usize;
     let mut expired = Vec::new();
+    let (noun, rename) = match fleet.each.pull_requests {
+        Some(_) => ("pull request", "open a new pull request"),
+        None => ("branch", "rename the branch"),
+    };
     for branch in all {
         let own = existing.get(branch.name.as_str()).copied();
         let name = fleet.branches().and_then(|it| it.branch_name(&branch.name));
@@ -94,11 +100,13 @@ pub fn select_branches(
         let end = end.map(|(at, lifetime)| WallTime(at.0.saturating_add(lifetime.0)));
         if end.is_some_and(|it| it <= now) {
             expired.push(branch.name.as_str());
+            let why = "it has expired, and a new commit deploys it again".to_owned();
+            selection.omitted.insert(branch.name.clone(), why);
             continue;
         }
         let holder = chosen.get(&name).and_then(Instance::branch);
         let obstacle = match fleet.namespace_of(&name) {
-            Err(message) => Some((message, "rename the branch")),
+            Err(message) => Some((message, rename)),
             Ok(_) if !is_new => None,
             Ok(_) if lifetime.is_some() && end.is_none() => {
                 let hint = "check the repository with `kelson source fetch`";
@@ -110,19 +118,20 @@ pub fn select_branches(
             }),
             Ok(_) if observed.contains_key(&fleet.key_of(&name)) => {
                 let message = format!("{} already exists", fleet.key_of(&name));
-                Some((message, "rename the branch"))
+                Some((message, rename))
             }
             Ok(_) if chosen.len() >= max => {
                 let message = format!("the limit of {max} instances is reached");
-                Some((message, "delete a branch, or raise `each.max`"))
+                Some((message, "end another preview, or raise `each.max`"))
             }
             Ok(namespace) => users.of(&namespace).map(|key| {
                 let message = format!("its namespace has {key}, which another source owns");
-                (message, "rename the branch")
+                (message, rename)
             }),
         };
         if let Some((why, hint)) = obstacle {
-            let message = format!("the branch {} has no instance: {why}", branch.name);
+            let message = format!("the {noun} {} has no instance: {why}", branch.name);
+            selection.omitted.insert(branch.name.clone(), why);
             selection.warnings.push((message, hint));
             continue;
         }
@@ -136,8 +145,8 @@ pub fn select_branches(
     }
     if let Some(first) = expired.first() {
         let message = match expired.len() - 1 {
-            0 => format!("the branch {first} has expired"),
-            more => format!("the branch {first} and {more} more have expired"),
+            0 => format!("the {noun} {first} has expired"),
+            more => format!("the {noun} {first} and {more} more have expired"),
         };
         let hint = "the date of the last commit counts: push a new one, or delete the branch";
         selection.warnings.push((message, hint));

@@ -13,6 +13,7 @@ use kelson_model::spec::Spec;
 use serde_json::{Map, Value, json};
 
 use super::pattern::{Pattern, shortened};
+use super::pull_requests;
 use crate::manifest::Parameters;
 
 /// Maximum length of an object's name.
@@ -62,9 +63,19 @@ impl Fleet {
         Pattern::parse(self.each.files.as_ref()?).ok()
     }
 
-    /// The pattern of `each.branches`.
+    /// The pattern of `each.branches`, or of the names that stand for pull requests.
     pub fn branches(&self) -> Option<Pattern<'_>> {
-        Pattern::parse(self.each.branches.as_ref()?).ok()
+        let requests = self
+            .each
+            .pull_requests
+            .is_some()
+            .then_some(pull_requests::PATTERN);
+        Pattern::parse(self.each.branches.as_deref().or(requests)?).ok()
+    }
+
+    /// The label that selects its pull requests.
+    pub fn label(&self) -> Option<&str> {
+        self.each.pull_requests.as_ref()?.label.as_deref()
     }
 
     /// Whether a namespace can be that of an instance, or below one.

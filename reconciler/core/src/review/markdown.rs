@@ -18,7 +18,7 @@ const MAX_LINE: usize = 600;
 /// Maximum number of lines per entry, so that one cannot displace the others.
 const MAX_ENTRY: usize = 100;
 /// Maximum length of a source's name, in characters.
-const MAX_NAME: usize = 400;
+pub(super) const MAX_NAME: usize = 400;
 /// The same where a comment has several sources.
 const MAX_LISTED_NAME: usize = 100;
 /// Maximum number of sources whose sections are shown.
@@ -26,7 +26,7 @@ const MAX_DETAILED: usize = 10;
 /// Longer sections are collapsed.
 const MAX_EXPANDED_LINES: usize = 25;
 /// The delimiters of the marker line that identifies a comment.
-const MARKER: (&str, &str) = ("<!-- kelson ", " -->");
+pub(super) const MARKER: (&str, &str) = ("<!-- kelson ", " -->");
 
 /// The marker that identifies a comment, if its first line is one.
 pub fn marker_of(comment: &str) -> Option<&str> {
@@ -87,7 +87,7 @@ pub fn markdown(reviews: &[Review<'_>]) -> String {
 }
 
 /// The start of a source's name, without characters that Markdown or HTML interpret in code.
-fn plain(source: &str, max: usize) -> String {
+pub(super) fn plain(source: &str, max: usize) -> String {
     let is_plain = |c: char| c.is_ascii_alphanumeric() || "/._-".contains(c);
     let source = source.chars().take(max);
     source.map(|c| if is_plain(c) { c } else { '_' }).collect()
@@ -166,7 +166,7 @@ impl Block {
 }
 
 /// Escapes a line for a code block, making invisible characters visible.
-fn fenced(line: &str) -> String {
+pub(super) fn fenced(line: &str) -> String {
     // A closing fence can be indented by up to three spaces.
     let has_prefix = line.starts_with(['+', '-', '~', '=', '!', '#']) || line.starts_with("    ");
     let mut shown = String::from(if has_prefix { "" } else { "    " });

@@ -6,9 +6,11 @@
 
 mod annotations;
 mod markdown;
+mod preview;
 mod sections;
 mod verdict;
 
 pub use annotations::{PlanAnnotation, plan_annotations};
 pub use markdown::{MAX_COMMENT, markdown, marker_of};
+pub use preview::{Preview, PreviewComments, PreviewState};
 pub use verdict::Review;

@@ -71,7 +71,9 @@ impl Reconciler {
         }
         let upstream = self.selector.upstream.as_ref();
         let fleet = (source.as_str(), &state.fleet);
-        let listing = (state.branches).refresh(fleet, &self.mirror, &self.git, upstream);
+        let repository = (&self.git, upstream);
+        let listing =
+            (state.branches).refresh(fleet, &self.mirror, repository, &self.images.changed);
         self.is_dirty |= listing.await?;
         Ok(())
     }

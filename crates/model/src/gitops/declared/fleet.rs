@@ -19,7 +19,7 @@ pub const EACH_NAME: &str = "$(each.name)";
 /// The reference to the commit that an instance deploys.
 pub const EACH_COMMIT: &str = "$(each.commit)";
 
-/// What a fleet has one instance for: exactly one of `files` and `branches`.
+/// What a fleet has one instance for: exactly one of `files`, `branches` and `pull_requests`.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct Each {
@@ -27,6 +27,8 @@ pub struct Each {
     pub files: Option<String>,
     /// A pattern of branch names.
     pub branches: Option<String>,
+    /// The open pull requests, each of which counts as a branch.
+    pub pull_requests: Option<PullRequestFilter>,
     /// Maximum number of branch instances; absent: [`Each::DEFAULT_MAX`].
     pub max: Option<u32>,
     /// How long after its last commit a branch loses its instance.
@@ -36,6 +38,16 @@ pub struct Each {
 impl Each {
     /// The default of `max`.
     pub const DEFAULT_MAX: u32 = 20;
+}
+
+/// Selects the pull requests of a fleet.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub struct PullRequestFilter {
+    /// The label that a request needs; absent: all that are not from a fork.
+    pub label: Option<String>,
+    /// The name of a forge receiver; absent: the one for the Source's repository.
+    pub forge: Option<String>,
 }
 
 /// One step of a release through a fleet.
@@ -58,7 +70,7 @@ pub struct FleetStep {
 pub enum InstanceOrigin {
     /// The file with its variables and labels.
     File(String),
-    /// The branch that it tracks.
+    /// The branch that it tracks, or `#NUMBER` for a pull request.
     Branch(String),
 }
 

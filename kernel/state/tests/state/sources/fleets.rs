@@ -1,13 +1,17 @@
 //! Fleets: who may declare an instance, its secrets, and what goes with it.
 
+use std::sync::Arc;
+
 use kelson_model::code::Code;
 use kelson_model::declared::{ENVIRONMENT, MAX_SOURCES};
-use kelson_model::object::{DesiredObject, PrunePolicy};
+use kelson_model::object::{DesiredObject, ObjectKey, PrunePolicy};
 use kelson_model::overrides::Order;
 use kelson_model::secret::SecretName;
 use kelson_model::task::TaskState;
+use kelson_model::time::WallTime;
 use kelson_model::volume::VolumeState;
-use kelson_state::command::Command;
+use kelson_state::command::{Command, RecordAcme};
+use kelson_state::record::{AcmeRecord, IssuedCertificate};
 use serde_json::{Value, json};
 
 use crate::support::sources::{accept, declaring, order};
@@ -106,6 +110,32 @@ fn a_branch_can_neither_use_nor_delete_a_volume_from_before_it() {
     remove(&mut world, branch);
     let volume = world.state.volumes.values().next().unwrap();
     assert_ne!(volume.state, VolumeState::Going);
+}
+
+#[test]
+fn the_certificates_of_a_branch_go_with_it_and_those_of_a_file_stay() {
+    for (from, left) in [(json!({"branch": "#1"}), 1), (json!({"file": "a"}), 2)] {
+        let mut world = with_fleet();
+        let declaration = instance(from, "shops");
+        accept(&mut world, FLEET, vec![declaration.clone()]);
+        for namespace in ["shops/a", "shops/b"] {
+            let record = AcmeRecord {
+                certificate: Some(IssuedCertificate {
+                    hosts: vec!["a.test".to_owned()],
+                    not_before: WallTime(1),
+                    not_after: WallTime(2),
+                }),
+                ..AcmeRecord::default()
+            };
+            world.done(Command::RecordAcme(RecordAcme {
+                owner: ObjectKey::new("Route", ns(namespace), "web"),
+                record: Some(Arc::new(record)),
+            }));
+        }
+        let removal = world.stage(FLEET, Vec::new(), vec![declaration.key]);
+        world.done(removal);
+        assert_eq!(world.state.acme.len(), left);
+    }
 }
 
 #[test]

@@ -14,17 +14,25 @@ pub(super) fn fleet_fields() -> Value {
         |about: &str| json!({"description": about, "type": "string", "format": "duration"});
     json!({
         "each": {
-            "description": "Makes it a fleet, with one instance of the overlay per file or branch.",
+            "description": "Makes it a fleet, with one instance of the overlay per file, branch or pull request.",
             "type": "object", "additionalProperties": false,
-            "oneOf": [{"required": ["files"]}, {"required": ["branches"]}],
+            "oneOf": [{"required": ["files"]}, {"required": ["branches"]}, {"required": ["pullRequests"]}],
             "properties": {
                 "files": text("A path from the repository root with one *, such as customers/*.yaml. A file has `vars` and `labels`, and its stem is $(each.name)."),
                 "branches": text("A branch name with one *, such as preview/*. What * matches is $(each.name)."),
+                "pullRequests": {
+                    "description": "The open pull requests on GitHub, GitLab or Gitea. The number is $(each.name).",
+                    "type": "object", "additionalProperties": false,
+                    "properties": {
+                        "label": text("Selects only those with this label. Default: all, except those from forks."),
+                        "forge": text("The name of a forge receiver. Default: the one for the Source's repository."),
+                    },
+                },
                 "max": {
-                    "description": "For branches: maximum number of instances. Default: 20.",
+                    "description": "For previews: maximum number of instances. Default: 20.",
                     "type": "integer", "minimum": 1, "maximum": 1000,
                 },
-                "expireAfter": duration("For branches: deletes an instance this long after its last commit. Default: never."),
+                "expireAfter": duration("For previews: deletes an instance this long after its last commit. Default: never."),
             },
         },
         "namespace": text("Overrides the namespace of all objects. With `each`, it contains $(each.name), and defaults to NAME/$(each.name)."),
@@ -107,11 +115,11 @@ fn each_errors(each: &Each, spec: &SourceSpec) -> Vec<Violation> {
     ];
     for (field, is_set) in branch_fields {
         if is_set && each.files.is_some() {
-            let message = format!("each.{field} applies only to branches");
+            let message = format!("each.{field} applies only to branches and pull requests");
             errors.push(violation(&format!("/each/{field}"), &message, "remove it"));
         }
     }
-    if each.branches.is_some() && spec.after.is_some() {
+    if each.files.is_none() && spec.after.is_some() {
         let message = "a branch is not promoted from another environment";
         errors.push(violation("/after", message, "remove `after`"));
     }
@@ -141,7 +149,7 @@ fn namespace_error(spec: &SourceSpec) -> Option<Violation> {
                 "write names of a-z, 0-9 and - with / between them, and no reference but $(each.name)",
             )
         }
-        Some(each) if each.branches.is_some() && written.starts_with(EACH_NAME) => (
+        Some(each) if each.files.is_none() && written.starts_with(EACH_NAME) => (
             "the name of a branch could select any top-level namespace",
             "begin with a fixed part, as in previews/$(each.name)",
         ),

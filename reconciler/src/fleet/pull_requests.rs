@@ -1,0 +1,203 @@
+//! Lists the pull requests of a fleet and posts its comments, beside the sync loop.
+//!
+//! *Flow*: each fetch of the repository starts a listing, so both follow its interval and its
+//! webhook. The sync loop reads the last listing, and sets the comments that it wants.
+//!
+//! *Guarantees*: a slow forge delays no pass, and a comment no listing. A selected request leaves
+//! the listing only after the forge has confirmed that it is closed, unlabelled or gone.
+//!
+//! *Caveats*: a comment is found by its marker, so a new leader continues to edit it. It does not
+//! know those whose instance is already deleted.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use kelson_backoff::Backoff;
+use kelson_reconciler_core::fleet::{Candidate, PullRequestSelector};
+use kelson_reconciler_core::review::PreviewComments;
+use parking_lot::Mutex;
+use tokio::sync::{Notify, watch};
+use tokio::task::JoinSet;
+use tokio::time::sleep;
+
+use crate::notify::{DeliveryError, ForgeAccess};
+
+const FIRST_RETRY: Duration = Duration::from_secs(2);
+const MAX_RETRY: Duration = Duration::from_mins(5);
+/// The longest rate limit that is waited for. GitHub's resets hourly.
+const MAX_RATE_LIMIT: Duration = Duration::from_mins(65);
+/// GitHub asks for this pause between writes.
+const COMMENT_INTERVAL: Duration = Duration::from_secs(1);
+
+/// The text of each pull request's comment, by its number.
+pub(super) type Comments = BTreeMap<u64, String>;
+
+/// What the forge has last answered.
+#[derive(Debug, Clone, Default, PartialEq)]
+pub(super) struct ForgeStatus {
+    /// The selected requests, or why they are unknown. `None` before the first answer.
+    pub(super) listed: Option<Result<BTreeMap<u64, Candidate>, String>>,
+    /// Why a comment is out of date.
+    pub(super) comment_error: Option<String>,
+}
+
+/// The pull requests of one fleet. Dropping it stops its tasks.
+pub(super) struct PullRequestFeed {
+    shared: Arc<Shared>,
+    comments: watch::Sender<Comments>,
+    _tasks: JoinSet<()>,
+}
+
+struct Shared {
+    forge: ForgeAccess,
+    fleet: String,
+    label: Option<String>,
+    status: Mutex<ForgeStatus>,
+    changed: Arc<Notify>,
+}
+
+impl PullRequestFeed {
+    /// `live` has the requests that have an instance. `changed` is notified of each new status.
+    pub(super) fn start(
+        forge: ForgeAccess,
+        names: PreviewComments<'_>,
+        live: BTreeSet<u64>,
+        (fetches, changed): (watch::Receiver<()>, Arc<Notify>),
+    ) -> Self {
+        let shared = Arc::new(Shared {
+            forge,
+            fleet: names.fleet.to_owned(),
+            label: names.label.map(str::to_owned),
+            status: Mutex::default(),
+            changed,
+        });
+        let (comments, wanted) = watch::channel(Comments::new());
+        let mut tasks = JoinSet::new();
+        tasks.spawn(run_listings(Arc::clone(&shared), live.clone(), fetches));
+        tasks.spawn(run_comments(
+            Arc::clone(&shared),
+            live,
+            names.removed(),
+            wanted,
+        ));
+        Self {
+            shared,
+            comments,
+            _tasks: tasks,
+        }
+    }
+
+    pub(super) fn status(&self) -> ForgeStatus {
+        self.shared.status.lock().clone()
+    }
+
+    /// Sets all comments. A request that is no longer among them gets a last edit.
+    pub(super) fn set_comments(&self, comments: Comments) {
+        (self.comments).send_if_modified(|it| std::mem::replace(it, comments) != *it);
+    }
+}
+
+impl Shared {
+    fn update(&self, change: impl FnOnce(&mut ForgeStatus)) {
+        let mut status = self.status.lock();
+        let before = status.clone();
+        change(&mut status);
+        if *status != before {
+            self.changed.notify_one();
+        }
+    }
+
+    /// Posts a comment, and waits until the next one may follow.
+    async fn post(&self, number: u64, text: &str) -> Result<(), DeliveryError> {
+        let posted = self.forge.comment(number, text).await;
+        if let Err(why) = &posted {
+            tracing::warn!(source = self.fleet, number, %why, "cannot comment on a pull request");
+            let message = format!("the comment on #{number} cannot be written: {why}");
+            self.update(|it| it.comment_error = it.comment_error.take().or(Some(message)));
+        }
+        sleep(rate_limit(&posted).max(COMMENT_INTERVAL)).await;
+        posted
+    }
+}
+
+/// How long the forge must get no request after a result.
+fn rate_limit<T>(result: &Result<T, DeliveryError>) -> Duration {
+    let wait = result.as_ref().err().and_then(DeliveryError::rate_limit);
+    wait.unwrap_or_default().min(MAX_RATE_LIMIT)
+}
+
+/// Waits for a change or, after a failure, for the next retry. Returns whether to continue.
+async fn next_round<T>(
+    changes: &mut watch::Receiver<T>,
+    backoff: &mut Backoff,
+    has_failed: bool,
+) -> bool {
+    if !has_failed {
+        backoff.reset();
+        return changes.changed().await.is_ok();
+    }
+    let changed = tokio::time::timeout(backoff.next_delay(), changes.changed()).await;
+    !matches!(changed, Ok(Err(_)))
+}
+
+async fn run_listings(
+    shared: Arc<Shared>,
+    mut selected: BTreeSet<u64>,
+    mut fetches: watch::Receiver<()>,
+) {
+    let mut selector = PullRequestSelector::default();
+    let mut backoff = Backoff::new(FIRST_RETRY, MAX_RETRY);
+    loop {
+        let open = shared.forge.open_requests(&selected).await;
+        let (wait, has_failed) = (rate_limit(&open), open.is_err());
+        let listed = open.map(|it| selector.select(it, shared.label.as_deref()));
+        match &listed {
+            Ok(listed) => selected = listed.keys().copied().collect(),
+            Err(why) => tracing::warn!(source = shared.fleet, %why, "cannot list pull requests"),
+        }
+        shared.update(|it| it.listed = Some(listed.map_err(|why| why.to_string())));
+        sleep(wait).await;
+        if !next_round(&mut fetches, &mut backoff, has_failed).await {
+            tracing::info!(source = shared.fleet, "pull requests are no longer listed");
+            return;
+        }
+    }
+}
+
+async fn run_comments(
+    shared: Arc<Shared>,
+    live: BTreeSet<u64>,
+    removed: String,
+    mut wanted: watch::Receiver<Comments>,
+) {
+    // An empty text stands for one that is unknown.
+    let mut posted = Comments::from_iter(live.into_iter().map(|it| (it, String::new())));
+    let (mut backoff, mut has_failed) = (Backoff::new(FIRST_RETRY, MAX_RETRY), false);
+    while next_round(&mut wanted, &mut backoff, has_failed).await {
+        has_failed = false;
+        let mut numbers = BTreeSet::from_iter(posted.keys().copied());
+        numbers.extend(wanted.borrow().keys().copied());
+        for number in numbers {
+            let text = wanted.borrow().get(&number).cloned();
+            if posted.get(&number) == text.as_ref() {
+                continue;
+            }
+            let result = shared.post(number, text.as_ref().unwrap_or(&removed)).await;
+            match (result, text) {
+                (Ok(()), Some(text)) => drop(posted.insert(number, text)),
+                (Ok(()), None) => drop(posted.remove(&number)),
+                // A deleted or locked request never accepts its last edit.
+                (Err(why), None) if why.retry_delay().is_none() => drop(posted.remove(&number)),
+                (Err(_), _) => {
+                    has_failed = true;
+                    posted.insert(number, String::new());
+                }
+            }
+        }
+        if !has_failed {
+            shared.update(|it| it.comment_error = None);
+        }
+    }
+    tracing::info!(source = shared.fleet, "comments are no longer written");
+}
