@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use kelson_model::code::Code;
+use kelson_model::declared::EACH_NAME;
 use kelson_model::id::Revision;
 use kelson_model::object::Origin;
 use kelson_model::source::Fault;
@@ -203,7 +204,9 @@ impl BranchList {
             column: None,
         });
         let (tenancy, mut faults) = (mirror.tenancy(source).unwrap_or_default(), Vec::new());
-        for instance in &selection.instances {
+        for instance in &mut selection.instances {
+            let hosts = desired.branch_hosts.iter();
+            instance.hosts = Vec::from_iter(hosts.map(|it| it.replace(EACH_NAME, &instance.name)));
             let object = fleet.declare(instance, origin.clone());
             match object.and_then(|it| tenancy.object_denial(&it.key, &it.spec).map_or(Ok(it), Err))
             {

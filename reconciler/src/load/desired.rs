@@ -50,6 +50,8 @@ pub struct DesiredState {
     pub components: Vec<Fault>,
     /// Warnings from policies and from the CLI's checks. They block nothing.
     pub warnings: Vec<Fault>,
+    /// For a fleet of branches: the hosts of its overlay's Routes that contain `$(each.name)`.
+    pub branch_hosts: BTreeSet<String>,
 }
 
 /// The inputs for loading a source's manifests, besides the kinds.
@@ -310,6 +312,7 @@ impl Loader {
             has_transient_error: self.has_transient_error,
             components: Vec::new(),
             warnings: checked.warnings,
+            branch_hosts: BTreeSet::new(),
         })
     }
 

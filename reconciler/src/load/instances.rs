@@ -5,9 +5,10 @@ use std::fmt::Write as _;
 use std::sync::Arc;
 
 use kelson_model::code::Code;
-use kelson_model::declared::{Instance, InstanceOrigin, Tenancy};
+use kelson_model::declared::{EACH_NAME, Instance, InstanceOrigin, Tenancy};
 use kelson_model::id::{Digest, Revision};
 use kelson_model::object::{ObjectKey, Origin, PrunePolicy, is_valid_name};
+use kelson_model::route::RouteSpec;
 use kelson_model::source::Fault;
 use kelson_reconciler_core::fleet::{Fleet, Pattern};
 use kelson_reconciler_core::manifest::{
@@ -23,6 +24,9 @@ use crate::source::{ManifestSource, SourceError};
 const MAX_INSTANCES: usize = 5000;
 /// Maximum number of entries below the directory of that pattern.
 const MAX_ENTRIES: usize = 100_000;
+/// The name with which the tracked branch is rendered as a preview. It is short, so that it fits
+/// wherever a real one does, and unlikely to be in a host.
+const PLACEHOLDER: &str = "qz0xj";
 
 /// The result for one file.
 struct Entry {
@@ -86,6 +90,7 @@ impl InstanceLoader {
         };
         let fleet = self.fleet.clone();
         let Some(pattern) = fleet.files() else {
+            self.find_hosts(source, kinds, &mut desired)?;
             return Ok(desired);
         };
         let files = list_instances(source, pattern)?;
@@ -132,6 +137,32 @@ impl InstanceLoader {
         desired.warnings.extend(empty_steps(&fleet, &loaded));
         desired.loaded = loaded;
         Ok(desired)
+    }
+
+    /// Finds the hosts that this commit gives to each branch. One that all would share is left out.
+    fn find_hosts(
+        &mut self,
+        source: &dyn ManifestSource,
+        kinds: &Kinds,
+        desired: &mut DesiredState,
+    ) -> Result<(), SourceError> {
+        let from = InstanceOrigin::Branch(PLACEHOLDER.to_owned());
+        let instance = self.fleet.instance(PLACEHOLDER, from);
+        // Each branch reports an invalid namespace itself.
+        let Ok((overlay, parameters)) = self.fleet.selection(&instance) else {
+            return Ok(());
+        };
+        self.renderer.select(overlay);
+        self.renderer.set_parameters(parameters);
+        let rendered = self.renderer.load(source, kinds)?;
+        desired.has_transient_error = rendered.has_transient_error;
+        let objects = rendered.loaded.objects.iter().map(|it| &it.desired);
+        let routes = objects.filter(|it| kinds.is_route(&it.key.kind));
+        let routes = routes.filter_map(|it| RouteSpec::from_spec(&it.spec).ok());
+        let hosts = routes.flat_map(|it| it.hosts);
+        let hosts = hosts.filter(|it| it.contains(PLACEHOLDER));
+        desired.branch_hosts = hosts.map(|it| it.replace(PLACEHOLDER, EACH_NAME)).collect();
+        Ok(())
     }
 
     /// The paths that have changed since the last load; `None` if any instance may be affected.

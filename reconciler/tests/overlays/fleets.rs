@@ -226,3 +226,19 @@ fn a_declaration_that_cannot_work_is_rejected() {
         );
     }
 }
+
+#[test]
+fn the_tracked_branch_gives_a_preview_only_the_hosts_with_its_name() {
+    let mut repo = customers();
+    let route = "hosts: [shop.test, \"pr-$(each.name).shop.test\"]\n\
+                 rules: [{path: /, service: web, port: http}]";
+    repo.write("kelson/base/route.yaml", &document("Route", "web", route));
+    let spec = json!({"overlay": "customer", "each": {"pullRequests": {}}});
+    let key = key(ENVIRONMENT, "default", "previews");
+    repo.loader.set_options(LoadOptions {
+        fleet: Fleet::new(&key, &spec.into(), &Tenancy::default()),
+        ..LoadOptions::default()
+    });
+    let hosts = Vec::from_iter(repo.commit(None).branch_hosts);
+    assert_eq!(hosts, ["pr-$(each.name).shop.test"]);
+}

@@ -365,6 +365,8 @@ pub struct SourcePermissions {
     host_access: bool,
     /// Whether its Routes are limited only by the sources above it.
     inherits_routes: bool,
+    /// For the instance of a branch: the only hosts that its Routes may have.
+    hosts: Option<Vec<String>>,
     /// For a fleet: its own namespace, where it declares its instances without a grant.
     fleet_namespace: Option<Namespace>,
 }
@@ -375,7 +377,13 @@ impl SourcePermissions {
     /// The permissions of the source that an object declares. An unreadable specification grants
     /// none.
     pub fn from_declaration(key: &ObjectKey, spec: &Spec) -> Self {
-        let Ok(SourceSpec { may, each, .. }) = SourceSpec::from_spec(spec) else {
+        let Ok(SourceSpec {
+            may,
+            each,
+            instance,
+            ..
+        }) = SourceSpec::from_spec(spec)
+        else {
             return Self {
                 namespaces: Some(Vec::new()),
                 kinds: Vec::new(),
@@ -386,6 +394,7 @@ impl SourcePermissions {
                 backup_urls: Vec::new(),
                 host_access: false,
                 inherits_routes: false,
+                hosts: None,
                 fleet_namespace: None,
             };
         };
@@ -408,6 +417,9 @@ impl SourcePermissions {
             backup_urls: may.backup_urls,
             host_access: may.host_access,
             inherits_routes: route_grants::is_inherited(key, spec),
+            hosts: instance
+                .filter(|it| it.branch().is_some())
+                .map(|it| it.hosts),
             fleet_namespace: each.map(|_| key.namespace.clone()),
         }
     }

@@ -119,6 +119,7 @@ impl Fleet {
             committed: None,
             rollback: false,
             shared_secrets: self.enclosing.clone(),
+            hosts: Vec::new(),
         }
     }
 

@@ -97,6 +97,9 @@ pub struct Instance {
     /// The enclosing namespace whose secrets it may use.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub shared_secrets: Option<Namespace>,
+    /// For a branch: the only hosts that its Routes may have.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub hosts: Vec<String>,
 }
 
 impl Instance {

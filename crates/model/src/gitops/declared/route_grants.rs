@@ -39,7 +39,7 @@ impl Tenancy {
         ))
     }
 
-    /// The first TCP listener or authentication URL of a Route for which it has no grant.
+    /// The first host, TCP listener or authentication URL of a Route for which it has no grant.
     pub fn route_field_denial(
         &self,
         namespace: &Namespace,
@@ -47,6 +47,14 @@ impl Tenancy {
     ) -> Option<RouteError> {
         self.route_limits().find_map(|(declaring, may)| {
             let name = source_name(declaring);
+            let is_foreign = |host: &String| may.hosts.as_ref().is_some_and(|it| !it.contains(host));
+            if let Some((at, host)) = spec.hosts.iter().enumerate().find(|it| is_foreign(it.1)) {
+                return Some(RouteError {
+                    pointer: format!("/hosts/{at}"),
+                    message: format!("{name} has no grant for the host {host:?}"),
+                    hint: "a preview gets only the hosts with $(each.name) that its overlay has on the tracked branch; commit this one there first",
+                });
+            }
             let may_listen = |port| may.tcp_ports.iter().any(|it| [0, port].contains(it));
             let mut listeners = spec.tcp.iter().enumerate();
             if let Some((at, rule)) = listeners.find(|(_, it)| !may_listen(it.listen)) {

@@ -139,6 +139,33 @@ fn the_certificates_of_a_branch_go_with_it_and_those_of_a_file_stay() {
 }
 
 #[test]
+fn a_branch_claims_only_the_hosts_that_its_fleet_gives_it() {
+    let mut world = World::new();
+    let fleet = json!({"overlay": "shop", "each": {"branches": "*"}});
+    world.commit(vec![declaring(ENVIRONMENT, "shops", fleet)], Vec::new());
+    let own = json!({
+        "overlay": "shop", "namespace": "shops/a",
+        "may": {"namespaces": ["shops/a"], "kinds": ["*", "Route"]},
+        "instance": {"name": "a", "from": {"branch": "a"}, "hosts": ["a.shop.test"]},
+    });
+    accept(
+        &mut world,
+        FLEET,
+        vec![declaring(ENVIRONMENT, "shops-a", own)],
+    );
+    let route = |host: &str| {
+        let rule = json!({"path": "/", "service": "web", "port": "http"});
+        let key = ObjectKey::new("Route", ns("shops/a"), "web");
+        vec![desired(&key, json!({"hosts": [host], "rules": [rule]}))]
+    };
+    for host in ["b.shop.test", "*.shop.test", "*"] {
+        let command = world.stage(INSTANCE, route(host), Vec::new());
+        assert!(world.refused(command).message.contains("for the host"));
+    }
+    accept(&mut world, INSTANCE, route("a.shop.test"));
+}
+
+#[test]
 fn a_suspended_fleet_suspends_its_instances() {
     let mut world = with_fleet();
     accept(
