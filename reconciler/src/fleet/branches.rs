@@ -207,7 +207,13 @@ impl BranchList {
         for instance in &mut selection.instances {
             let hosts = desired.branch_hosts.iter();
             instance.hosts = Vec::from_iter(hosts.map(|it| it.replace(EACH_NAME, &instance.name)));
-            let object = fleet.declare(instance, origin.clone());
+            instance.shared_secrets.take_if(|it| !tenancy.covers(it));
+            let earlier = selection.staying.get(&instance.name);
+            let earlier = earlier.map(|it| fleet.with_namespace(it));
+            let object = earlier
+                .as_ref()
+                .unwrap_or(fleet)
+                .declare(instance, origin.clone());
             match object.and_then(|it| tenancy.object_denial(&it.key, &it.spec).map_or(Ok(it), Err))
             {
                 Ok(object) => desired

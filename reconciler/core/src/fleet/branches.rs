@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use kelson_model::declared::{Each, Instance, InstanceOrigin, source_name};
+use kelson_model::declared::{Each, Instance, InstanceOrigin, SourceSpec, source_name};
 use kelson_model::id::Revision;
 use kelson_model::object::{Namespace, ObjectKey};
 use kelson_model::time::WallTime;
@@ -28,6 +28,8 @@ pub struct BranchSelection {
     pub instances: Vec<Instance>,
     /// What a user may not expect, each as a message and a hint.
     pub warnings: Vec<(String, &'static str)>,
+    /// The instances from before a change of the fleet's `namespace`, by name, each with its own.
+    pub staying: BTreeMap<String, Namespace>,
     /// Why a branch has no instance, by its name.
     pub omitted: BTreeMap<String, String>,
     /// When the next instance expires.
@@ -39,7 +41,8 @@ pub struct BranchSelection {
 /// or have an instance. Without one, all stay as they are.
 ///
 /// An existing instance precedes any new one, both for `max` and for its name. No branch gets a
-/// namespace that another source uses, or the secrets of one that has another source's.
+/// namespace that another source uses, or the secrets of one that has another source's. An
+/// instance never changes its namespace, which would leave its volumes behind.
 pub fn select_branches(
     fleet: &Fleet,
     listing: Option<&[Branch]>,
@@ -48,9 +51,17 @@ pub fn select_branches(
     now: WallTime,
 ) -> BranchSelection {
     let mut selection = BranchSelection::default();
-    let users = Users::find(fleet, live, observed);
-    let shared = fleet.enclosing.clone().filter(|_| users.secrets.is_none());
-    if let Some(key) = users.secrets {
+    for (instance, _) in live.iter().filter(|it| it.0.branch().is_some()) {
+        let object = observed.get(&fleet.key_of(&instance.name));
+        let spec = object.and_then(|it| SourceSpec::from_spec(it.accepted_spec()).ok());
+        if let Some(own) = spec.and_then(|it| it.target_namespace())
+            && fleet.namespace_of(&instance.name).as_ref() != Ok(&own)
+        {
+            selection.staying.insert(instance.name.clone(), own);
+        }
+    }
+    let users = Users::find(fleet, live, &selection.staying, observed);
+    for key in users.secrets.values() {
         let message = format!(
             "branches get none of the secrets in {}, because {key} uses them",
             key.namespace
@@ -106,8 +117,8 @@ pub fn select_branches(
         }
         let holder = chosen.get(&name).and_then(Instance::branch);
         let obstacle = match fleet.namespace_of(&name) {
+            _ if !is_new => None,
             Err(message) => Some((message, rename)),
-            Ok(_) if !is_new => None,
             Ok(_) if lifetime.is_some() && end.is_none() => {
                 let hint = "check the repository with `kelson source fetch`";
                 Some(("its commit cannot be read".to_owned(), hint))
@@ -139,6 +150,7 @@ pub fn select_branches(
         let instance = Instance {
             revision: Some(branch.tip.clone()),
             committed: committed.or(earlier),
+            shared_secrets: own.and_then(|it| it.shared_secrets.clone()),
             ..fleet.instance(&name, InstanceOrigin::Branch(branch.name.clone()))
         };
         chosen.insert(name, instance);
@@ -151,31 +163,46 @@ pub fn select_branches(
         let hint = "the date of the last commit counts: push a new one, or delete the branch";
         selection.warnings.push((message, hint));
     }
-    let instances = chosen.into_values().map(|instance| Instance {
-        shared_secrets: shared.clone(),
-        ..instance
-    });
-    selection.instances = instances.collect();
+    for mut instance in chosen.into_values() {
+        if !selection.staying.contains_key(&instance.name) {
+            instance.shared_secrets.clone_from(&fleet.enclosing);
+        }
+        (instance.shared_secrets).take_if(|it| users.secrets.contains_key(&*it));
+        selection.instances.push(instance);
+    }
     selection
 }
 
 /// The objects of other sources in the namespaces that a fleet would use.
 struct Users<'a> {
     by_namespace: BTreeMap<&'a Namespace, &'a ObjectKey>,
-    /// One in the enclosing namespace that has a secret.
-    secrets: Option<&'a ObjectKey>,
+    /// One that has a secret, for each namespace whose secrets would be shared.
+    secrets: BTreeMap<&'a Namespace, &'a ObjectKey>,
 }
 
 impl<'a> Users<'a> {
-    fn find(fleet: &Fleet, live: &[(&Instance, bool)], observed: &'a Observed) -> Self {
-        let own = live.iter().map(|it| source_name(&fleet.key_of(&it.0.name)));
-        let own: BTreeSet<String> = own.collect();
-        let (mut by_namespace, mut secrets) = (BTreeMap::new(), None);
+    /// The instances that are `staying` count as other sources.
+    fn find(
+        fleet: &Fleet,
+        live: &[(&Instance, bool)],
+        staying: &BTreeMap<String, Namespace>,
+        observed: &'a Observed,
+    ) -> Self {
+        let (mut own, mut shared) = (BTreeSet::new(), BTreeSet::from_iter(&fleet.enclosing));
+        for (instance, _) in live {
+            if staying.contains_key(&instance.name) {
+                shared.extend(&instance.shared_secrets);
+            } else {
+                own.insert(source_name(&fleet.key_of(&instance.name)));
+            }
+        }
+        let (mut by_namespace, mut secrets) = (BTreeMap::new(), BTreeMap::new());
         for (key, object) in observed {
             let is_other = || object.source.as_ref().is_none_or(|it| !own.contains(it));
-            if fleet.enclosing.as_ref() == Some(&key.namespace) {
-                secrets = secrets.or(object.spec.text().contains("\"secretRef\"").then_some(key));
-            } else if fleet.may_use(&key.namespace) && is_other() {
+            if shared.contains(&key.namespace) && object.spec.text().contains("\"secretRef\"") {
+                secrets.entry(&key.namespace).or_insert(key);
+            }
+            if fleet.may_use(&key.namespace) && is_other() {
                 by_namespace.entry(&key.namespace).or_insert(key);
             }
         }
@@ -277,6 +304,27 @@ mod tests {
         let selection = select(Some(&[other]), &[(&live, false)]);
         assert!(selection.warnings[0].0.contains("no longer matches"));
         assert_eq!(selection.instances, [live]);
+    }
+
+    #[test]
+    fn an_instance_keeps_its_namespace_and_secrets_when_those_of_the_fleet_change() {
+        let live = Instance {
+            shared_secrets: Some("old".parse().unwrap()),
+            ..instance("a")
+        };
+        let (key, spec) = (fleet().key_of("a"), json!({"namespace": "old/a"}));
+        let object = ObservedObject::assumed(key.clone(), spec.into(), "Environment/preview");
+        let (observed, listing) = (
+            Observed::unit(key, object),
+            [branch("a", 0), branch("b", 0)],
+        );
+        let found = select_branches(&fleet(), Some(&listing), &[(&live, false)], &observed, NOW);
+        assert_eq!(found.instances, [live, instance("b")]);
+        assert_eq!(Vec::from_iter(found.staying.keys()), ["a"]);
+        let declared = fleet()
+            .with_namespace(&found.staying["a"])
+            .namespace_of("a");
+        assert_eq!(declared.unwrap().as_str(), "old/a");
     }
 
     #[test]

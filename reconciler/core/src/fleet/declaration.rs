@@ -100,6 +100,14 @@ impl Fleet {
         text.parse().map_err(invalid)
     }
 
+    /// The fleet as it declares an instance that stays in another namespace.
+    pub fn with_namespace(&self, namespace: &Namespace) -> Self {
+        Self {
+            template: namespace.to_string(),
+            ..self.clone()
+        }
+    }
+
     /// The position of the first step that selects these labels. The instances that none selects
     /// form a last step.
     pub fn step_of(&self, labels: &BTreeMap<String, String>) -> usize {

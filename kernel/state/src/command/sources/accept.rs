@@ -17,7 +17,9 @@ use kelson_model::request::{Accept, Refusal};
 use kelson_model::source::{Pruned, Release, SourceRecord};
 use kelson_model::time::WallTime;
 
-use super::branch_volumes::{branch_instances, check_branch_volumes, delete_branch_volumes};
+use super::branch_volumes::{
+    branch_instances, check_branch_namespace, check_branch_volumes, delete_branch_volumes,
+};
 use super::report_source::with_source_prefix;
 use super::set_override::expire_overrides;
 use crate::access_scope::AccessScope;
@@ -344,6 +346,7 @@ fn check_permissions(state: &State, command: &Accept, staged: &Staged) -> Result
         {
             return Err(permission_denied(objection));
         }
+        check_branch_namespace(state, desired)?;
         let objection = tenancy.instance_denial(&desired.key, &desired.spec);
         if let Some(objection) = objection.filter(|_| state.has(Feature::Fleets)) {
             return Err(permission_denied(objection));

@@ -1,12 +1,13 @@
 //! Deletes the volumes of a branch's instance together with it.
 //!
 //! *Guarantees*: a branch gets its first object only in a namespace without volumes, and loses
-//! volumes only where it has an object. It can therefore neither read nor delete another's.
+//! volumes only where it has an object. It can therefore neither read nor delete another's. It
+//! never changes its namespace.
 
 use std::collections::BTreeSet;
 
 use kelson_model::code::Code;
-use kelson_model::declared::{ENVIRONMENT, SourceSpec, declares_source, source_name};
+use kelson_model::declared::{ENVIRONMENT, Instance, SourceSpec, declares_source, source_name};
 use kelson_model::feature::Feature;
 use kelson_model::id::VolumeId;
 use kelson_model::object::{DesiredObject, Namespace, ObjectKey};
@@ -22,6 +23,27 @@ use crate::state::State;
 fn is_present(state: &State, source: &str, namespace: &Namespace) -> bool {
     let mut objects = state.objects.values();
     objects.any(|it| it.key.namespace == *namespace && it.source.as_deref() == Some(source))
+}
+
+/// Refuses a declaration that moves the instance of a branch.
+pub(super) fn check_branch_namespace(
+    state: &State,
+    desired: &DesiredObject,
+) -> Result<(), Refusal> {
+    let key = &desired.key;
+    let before = state.objects.get(key).map(|it| it.accepted_spec());
+    let is_moved = before
+        .filter(|_| state.has(Feature::Fleets))
+        .is_some_and(|before| {
+            Instance::of(key, before).is_some_and(|it| it.branch().is_some())
+                && before.pointer("/namespace") != desired.spec.pointer("/namespace")
+        });
+    if is_moved {
+        let message = format!("{key} is a preview, which cannot change its namespace");
+        let hint = "end the preview first, or use another name";
+        return Err(refusal(Code::BeyondRights, message, hint));
+    }
+    Ok(())
 }
 
 /// Refuses the first objects of a branch in a namespace that already has volumes.

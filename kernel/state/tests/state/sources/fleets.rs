@@ -166,6 +166,18 @@ fn a_branch_claims_only_the_hosts_that_its_fleet_gives_it() {
 }
 
 #[test]
+fn a_branch_cannot_be_moved_to_another_namespace() {
+    let mut world = with_fleet();
+    let mut declaration = instance(json!({"branch": "a"}), "shops");
+    accept(&mut world, FLEET, vec![declaration.clone()]);
+    let mut moved = declaration.spec.value();
+    moved["namespace"] = json!("shops/b");
+    declaration.spec = moved.into();
+    let command = world.stage(FLEET, vec![declaration], Vec::new());
+    assert!(world.refused(command).message.contains("its namespace"));
+}
+
+#[test]
 fn a_suspended_fleet_suspends_its_instances() {
     let mut world = with_fleet();
     accept(
