@@ -55,7 +55,8 @@ impl MemberRepositories {
     }
 
     pub(super) async fn dry_run(&self, call: &GitCall, location: ManifestLocation) -> Arc<DryRun> {
-        let cluster = self.cluster().await;
+        let mut cluster = self.cluster().await;
+        cluster.set_cluster_version(Some(call.kernel.state().cluster_version));
         let built_in = cluster.frameworks().filter(|it| it.built_in).cloned();
         let components = Arc::new(ActiveComponents(call.kernel.clone()));
         Arc::new(DryRun {

@@ -67,6 +67,10 @@ async fn wait_until_loaded(
 }
 
 impl Validator for FrameworkValidator {
+    fn cluster_version(&self) -> Option<u32> {
+        Some(self.member.state().cluster_version)
+    }
+
     fn keys(&self) -> Vec<KeyView> {
         self.member.secret_keys()
     }

@@ -53,6 +53,11 @@ pub trait Validator: Send + Sync + 'static {
         None
     }
 
+    /// The cluster's version, if there is a cluster.
+    fn cluster_version(&self) -> Option<u32> {
+        None
+    }
+
     /// The keys that decrypt secrets. Secret checks are cached while they are unchanged.
     fn keys(&self) -> Vec<KeyView> {
         Vec::new()

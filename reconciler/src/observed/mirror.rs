@@ -10,6 +10,7 @@ use kelson_model::declared::{
     self, ForcePush, POLICY, SourceSpec, Tenancy, VerifyMode, is_for_reconciler,
 };
 use kelson_model::drift::{self, DriftItem, DriftState, Plane};
+use kelson_model::feature::Feature;
 use kelson_model::id::{Digest, Index, TaskId};
 use kelson_model::lifecycle::Hook;
 use kelson_model::namespace::NAMESPACE;
@@ -125,6 +126,8 @@ pub struct Mirror {
     kinds: Arc<OnceLock<Arc<Kinds>>>,
     ledger: Arc<Vec<DriftItem>>,
     instances: InstanceIndex,
+    /// Absent: the newest.
+    cluster_version: Option<u32>,
 }
 
 impl Mirror {
@@ -504,7 +507,16 @@ impl Mirror {
 
     /// A source's permissions, or `None` if it is no longer declared.
     pub(crate) fn tenancy(&self, source: &str) -> Option<Tenancy> {
-        Tenancy::resolve(source, |key| self.find(key))
+        let mut tenancy = Tenancy::resolve(source, |key| self.find(key))?;
+        if (self.cluster_version).is_some_and(|it| !Feature::InheritedRouteGrants.is_in(it)) {
+            tenancy.revoke_inherited_routes();
+        }
+        Some(tenancy)
+    }
+
+    /// Makes permissions follow the rules of a cluster version, which no row has.
+    pub fn set_cluster_version(&mut self, version: Option<u32>) {
+        self.cluster_version = version;
     }
 
     /// The options for loading a source's manifests, or `None` if it is no longer declared.

@@ -164,3 +164,20 @@ fn an_instance_sees_and_is_woken_by_no_other_instance() {
     assert_eq!(BTreeSet::from_iter(namespaces), expected);
     assert_eq!((view.objects().len(), view.all_objects().len()), (3, 5));
 }
+
+#[test]
+fn an_environment_inherits_routes_only_from_cluster_version_5_on() {
+    let key = ObjectKey::new(
+        declared::ENVIRONMENT,
+        Namespace::default_namespace(),
+        "prod",
+    );
+    let spec = serde_json::json!({"overlay": "prod"});
+    let mut mirror = Mirror::default();
+    mirror.assume(vec![ObservedObject::assumed(key, spec.into(), "dev")]);
+    for (version, is_denied) in [(None, false), (Some(4), true), (Some(5), false)] {
+        mirror.set_cluster_version(version);
+        let tenancy = mirror.load_options("Environment/prod").unwrap().tenancy;
+        assert_eq!(tenancy.route_denial().is_some(), is_denied, "{version:?}");
+    }
+}

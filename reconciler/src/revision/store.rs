@@ -25,7 +25,7 @@ const MAX_PREVIEWS: usize = 4;
 /// Loads revisions and caches the most recent ones.
 pub(crate) struct RevisionStore {
     git: Arc<GitSource>,
-    validator: Arc<dyn Validator>,
+    pub(crate) validator: Arc<dyn Validator>,
     has_applied: HasApplied,
     loader: Option<Loader>,
     /// For an instance: the loaders that it uses instead.

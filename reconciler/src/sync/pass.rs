@@ -283,6 +283,7 @@ impl Reconciler {
 
     async fn decide(&mut self, tip_state: &TipState, now: WallTime) -> Result<(), PassError> {
         let name = self.reporter.source.clone();
+        (self.mirror).set_cluster_version(self.revisions.validator.cluster_version());
         let options = self.mirror.load_options(&name);
         // The supervisor is about to stop this loop.
         let Some(options) = options.filter(|it| it.overlay == self.overlay) else {

@@ -71,7 +71,9 @@ pub(crate) async fn run(arguments: &Plan, context: &Context) -> Result<Exit> {
     let client = context.client().await?;
     crate::release_skew::check_member(&client).await?;
     let _progress = Progress::start("Planning");
-    let (live, scope) = observe_allowed(&client, context).await?;
+    let (mut live, scope) = observe_allowed(&client, context).await?;
+    let cluster_version = client.cluster_version().await?;
+    live.set_cluster_version(cluster_version);
     let planner = Planner {
         live: &live,
         scope: scope.as_ref(),
@@ -101,7 +103,7 @@ pub(crate) async fn run(arguments: &Plan, context: &Context) -> Result<Exit> {
     let is_alone =
         options.source.is_some() || options.is_saved || planner.location.overlay.is_some();
     let related = (!is_alone).then(|| planner.related_sources(&draft));
-    let upgrade_changes = draft.upgrade_changes(&live, client.cluster_version().await?);
+    let upgrade_changes = draft.upgrade_changes(&live, cluster_version);
     let (mut report, mut texts) = complete(&planner, draft, &client, context).await?;
     report.warnings.extend(upgrade_changes);
     for (source, location) in related.iter().flatten() {

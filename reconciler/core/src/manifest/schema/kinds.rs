@@ -271,7 +271,7 @@ impl Kinds {
     }
 
     /// Whether a kind is the built-in Route.
-    pub(crate) fn is_route(&self, kind: &str) -> bool {
+    pub fn is_route(&self, kind: &str) -> bool {
         kind == ROUTE && self.framework_of(kind).is_none()
     }
 
