@@ -3,9 +3,9 @@
 use std::hash::{BuildHasher as _, Hasher as _, RandomState};
 use std::time::Duration;
 
+use kelson_model::declared::Git;
 use kelson_model::quantity::Millis;
 
-const DEFAULT_INTERVAL: Millis = Millis(30_000);
 /// The limit to which failures extend a shorter interval.
 const MAX_BACKOFF_MILLIS: u64 = 300_000;
 
@@ -15,7 +15,7 @@ const MAX_BACKOFF_MILLIS: u64 = 300_000;
 /// minutes. A failing forge is therefore never polled more often than a healthy one. Jitter
 /// subtracts up to 10%, which spreads out sources that started together.
 pub fn next_fetch_delay(interval: Option<Millis>, failures: u32) -> Duration {
-    let Millis(interval) = interval.unwrap_or(DEFAULT_INTERVAL);
+    let Millis(interval) = interval.unwrap_or(Git::DEFAULT_INTERVAL);
     let factor = 2_u64.saturating_pow(failures.saturating_sub(1));
     let delay = interval
         .saturating_mul(factor)

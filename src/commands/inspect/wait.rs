@@ -153,6 +153,7 @@ async fn until(
         repository: repository.as_ref(),
         is_implied: arguments.revision.is_none()
             && (revision.is_some() || arguments.source.is_some()),
+        started: Instant::now(),
     };
     let mut waiting = WaitProgress::new("no status was received");
     let watching = watch_with_retry(client, &condition, &sources, &mut waiting);
@@ -235,6 +236,9 @@ fn contains(repository: Option<&GitSource>, revision: Option<&str>, other: &str)
 /// every second.
 const FRAMEWORK_HOLD_GRACE: Duration = Duration::from_secs(5);
 
+/// How often a named source that does not exist is looked for, until it no longer can appear.
+const UNKNOWN_SOURCE_INTERVAL: Duration = Duration::from_secs(1);
+
 /// Re-evaluates on every change until the verdict is final. Survives a kernel restart.
 async fn watch_with_retry(
     client: &Client,
@@ -312,6 +316,7 @@ async fn watch_until_final(
     let target = condition.target.filter(|_| sources.named.is_none());
     let name = target.map(|it| it.name.as_str());
     let mut held_since: Option<Instant> = None;
+    let mut is_unknown = false;
     loop {
         // A held framework is re-evaluated even without a change.
         let change = waiting.during(changes.changed());
@@ -319,6 +324,7 @@ async fn watch_until_final(
             Some(since) => {
                 timeout(FRAMEWORK_HOLD_GRACE.saturating_sub(since.elapsed()), change).await
             }
+            None if is_unknown => timeout(UNKNOWN_SOURCE_INTERVAL, change).await,
             None => Ok(change.await),
         };
         if !next.unwrap_or(Ok(true))? {
@@ -327,6 +333,8 @@ async fn watch_until_final(
         retry.reset();
         let mut report = fetch_status(client, limit, name).await?;
         let verdict = sources.evaluate(&mut report, condition)?;
+        let chosen = report.source.as_ref().filter(|_| sources.named.is_some());
+        is_unknown = chosen.is_some_and(|own| report.sources.iter().all(|it| it.name != own.name));
         if !matches!(verdict, Verdict::FrameworkHeld(..)) {
             held_since = None;
         }

@@ -213,6 +213,11 @@ pub struct Git {
     pub webhook_secret: Option<SecretRef>,
 }
 
+impl Git {
+    /// The default of `interval`.
+    pub const DEFAULT_INTERVAL: Millis = Millis(30_000);
+}
+
 /// Repository authentication with a secret.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]

@@ -1,9 +1,10 @@
 //! Answers queries about fleets and their instances.
 
-use kelson_model::declared::{self, ENVIRONMENT, Instance, SourceSpec};
+use kelson_model::declared::{self, ENVIRONMENT, Git, Instance, SourceSpec};
 use kelson_model::feature::Feature;
 use kelson_model::id::Revision;
 use kelson_model::overrides::Order;
+use kelson_model::quantity::Millis;
 use kelson_model::secret::SecretName;
 use kelson_model::source::SourceRecord;
 
@@ -20,6 +21,22 @@ impl State {
     pub fn is_fleet(&self, source: &str) -> bool {
         let object = self.declaring_object(source);
         object.is_some_and(|it| declared::is_fleet(&it.key, &it.spec))
+    }
+
+    /// How long a fleet of a remote repository may take to notice a push. With a webhook, that is
+    /// at most the default interval.
+    pub(crate) fn fleet_delay(&self, source: &str) -> Option<Millis> {
+        let parent = self
+            .is_fleet(source)
+            .then(|| self.parent_source(source))??;
+        let git = self.declaration(&parent.name)?.git?;
+        let interval = git.interval.unwrap_or(Git::DEFAULT_INTERVAL);
+        Some(
+            match git.webhook.is_some() || git.webhook_secret.is_some() {
+                true => interval.min(Git::DEFAULT_INTERVAL),
+                false => interval,
+            },
+        )
     }
 
     /// The fleet of a source that is an instance, and what the fleet has set. Manual edits are

@@ -4,6 +4,7 @@
 //! wanted revision once its fleet has, nothing is left to assign to it, and it has applied its own.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
 use kelson_model::declared::source_key;
 use kelson_model::reason::KeptReason;
@@ -14,6 +15,9 @@ use super::sources::{SourceSelector, pinned_revision};
 use super::verdict::{Verdict, WaitCondition};
 use crate::commands::inspect::status::short_revision;
 
+/// How long a fleet may take to create an instance after its repository has changed.
+const CREATION_TIME: Duration = Duration::from_secs(10);
+
 /// The fleets of a report, by name.
 pub(super) struct Fleets(BTreeMap<String, Fleet>);
 
@@ -21,6 +25,8 @@ struct Fleet {
     status: SourceStatus,
     /// Whether the wanted revision is the fleet's own choice, and not the local one.
     is_foreign: bool,
+    /// Whether it has an instance of a file.
+    has_files: bool,
 }
 
 impl Fleet {
@@ -30,6 +36,24 @@ impl Fleet {
         }
         let chosen = pinned_revision(&self.status).or_else(|| self.status.observed.clone());
         revision.is_some() && revision == chosen.as_deref()
+    }
+
+    /// Whether it may still get an instance for what was pushed before the wait began.
+    fn may_grow(&self, condition: &WaitCondition<'_>, waited: Duration) -> bool {
+        let status = &self.status;
+        let is_stopped = status.held.is_some() || status.errors.iter().any(Fault::is_blocking);
+        let read = if is_stopped {
+            &status.observed
+        } else {
+            &status.applied
+        };
+        let is_behind = match self.has_files {
+            true => !self.has_wanted(read.as_deref(), condition),
+            // The wanted revision may be that of a branch.
+            false => read.is_none(),
+        };
+        let fetch = Duration::from_secs(status.fetch_seconds.unwrap_or(0));
+        is_behind || waited < fetch.saturating_add(CREATION_TIME)
     }
 
     /// Why an instance has not been assigned the wanted revision's content yet, if so.
@@ -75,6 +99,8 @@ impl Fleets {
                 let is_chosen = pinned_revision(status).is_some();
                 let fleet = Fleet {
                     is_foreign: selector.is_implied && (is_chosen || !selector.is_local(status)),
+                    has_files: (report.sources.iter().filter_map(|it| it.instance.as_ref()))
+                        .any(|it| it.fleet == status.name && it.branch.is_none()),
                     status: status.clone(),
                 };
                 (status.name.clone(), fleet)
@@ -83,9 +109,15 @@ impl Fleets {
     }
 
     /// Whether a name can be that of an instance which a fleet is about to create.
-    pub(super) fn may_create(&self, input: &str) -> bool {
+    pub(super) fn may_create(
+        &self,
+        input: &str,
+        condition: &WaitCondition<'_>,
+        waited: Duration,
+    ) -> bool {
         let name = input.rsplit('/').next().unwrap_or(input);
-        let mut keys = self.0.keys().filter_map(|it| source_key(it));
+        let growing = self.0.iter().filter(|it| it.1.may_grow(condition, waited));
+        let mut keys = growing.filter_map(|it| source_key(it.0));
         keys.any(|it| name.starts_with(&format!("{}-", it.name)))
     }
 

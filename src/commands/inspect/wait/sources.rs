@@ -12,6 +12,7 @@ use kelson_model::report::{SourceStatus, StatusReport};
 use kelson_model::source::SourceRecord;
 use kelson_model::time::WallTime;
 use kelson_reconciler::source::GitSource;
+use tokio::time::Instant;
 
 use super::fleets::Fleets;
 use super::verdict::{Verdict, WaitCondition, Wanted, evaluate};
@@ -28,6 +29,8 @@ pub(super) struct SourceSelector<'a> {
     pub(super) repository: Option<&'a GitSource>,
     /// Whether the wanted revision is implied by the local head instead of given.
     pub(super) is_implied: bool,
+    /// When the wait began.
+    pub(super) started: Instant,
 }
 
 impl SourceSelector<'_> {
@@ -180,10 +183,13 @@ impl SourceSelector<'_> {
                     .as_ref()
                     .is_some_and(|it| it.applied.is_none() && it.held.is_none())
                     || names.is_empty();
-                let names = names.iter().map(String::as_str);
+                let (names, waited) = (names.iter().map(String::as_str), self.started.elapsed());
                 let name = match resolve_name(Some(input), names, &self.namespace) {
                     Err(_) if is_early => input.to_owned(),
-                    Err(it) if it.exit == Exit::Refused && fleets.may_create(input) => {
+                    Err(it)
+                        if it.exit == Exit::Refused
+                            && fleets.may_create(input, condition, waited) =>
+                    {
                         input.to_owned()
                     }
                     name => name?.to_owned(),

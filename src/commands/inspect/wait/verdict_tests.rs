@@ -147,6 +147,7 @@ fn a_pending_change_to_a_suspended_object_fails_the_wait() {
             namespace: kelson_model::object::Namespace::default_namespace(),
             repository: None,
             is_implied: false,
+            started: tokio::time::Instant::now(),
         };
         let question = WaitCondition {
             target: None,
@@ -182,6 +183,7 @@ fn an_object_is_not_healthy_until_the_pinned_revision_is_applied() {
             namespace: kelson_model::object::Namespace::default_namespace(),
             repository: None,
             is_implied: false,
+            started: tokio::time::Instant::now(),
         };
         let question = WaitCondition {
             target: Some(&"web".parse().unwrap()),
@@ -588,4 +590,37 @@ fn the_applied_revision_is_held_if_it_would_now_prune_too_much() {
         let verdict = verdict_for(&report, None, Wanted::Healthy);
         assert_eq!(matches!(verdict, Verdict::Held(..)), is_held, "{reason}");
     }
+}
+
+#[test]
+fn an_unknown_instance_is_awaited_only_while_its_fleet_may_create_it() {
+    let is_awaited = |fleet: serde_json::Value, branch: Option<&str>, seconds: u64| {
+        let instance = json!({"fleet": "Environment/shops", "branch": branch});
+        let instance = json!({"name": "Environment/shops-a", "instance": instance});
+        let [mut fleet, instance] =
+            [fleet, instance].map(|it| report(it, json!({})).source.unwrap());
+        (fleet.name, fleet.is_fleet) = ("Environment/shops".to_owned(), true);
+        let mut report = report(json!({}), json!({}));
+        report.sources = vec![fleet, instance];
+        let sources = SourceSelector {
+            named: Some("shops-typo"),
+            namespace: kelson_model::object::Namespace::default_namespace(),
+            repository: None,
+            is_implied: false,
+            started: tokio::time::Instant::now() - std::time::Duration::from_secs(seconds),
+        };
+        let question = WaitCondition {
+            target: None,
+            what: Wanted::Healthy,
+            revision: Some(NEW),
+            namespace: None,
+            includes_revision: &|other| other == NEW,
+        };
+        sources.evaluate(&mut report, &question).is_ok()
+    };
+    assert!(is_awaited(json!({}), None, 0) && !is_awaited(json!({}), None, 11));
+    assert!(is_awaited(json!({"applied": OLD}), None, 11));
+    assert!(!is_awaited(json!({"applied": OLD}), Some("a"), 11));
+    assert!(is_awaited(json!({"fetchSeconds": 30}), Some("a"), 11));
+    assert!(!is_awaited(json!({"fetchSeconds": 30}), Some("a"), 41));
 }
