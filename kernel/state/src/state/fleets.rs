@@ -12,7 +12,7 @@ use super::State;
 use crate::object::Object;
 
 impl State {
-    fn declaring_object(&self, source: &str) -> Option<&Object> {
+    pub(super) fn declaring_object(&self, source: &str) -> Option<&Object> {
         let object = self.objects.get(&declared::source_key(source)?)?;
         self.has(Feature::Fleets).then_some(&**object)
     }

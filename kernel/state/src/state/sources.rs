@@ -193,7 +193,8 @@ impl State {
     /// The rows to evict for a new one: the oldest of the source that uses most of the exceeded
     /// limit, so that no source evicts another's rollback history. All deleted sources count as
     /// one. Manual actions and alerts count separately from their source, or one namespace
-    /// could evict the rows that rollbacks and pins rely on.
+    /// could evict the rows that rollbacks and pins rely on. The instances of a fleet count as one
+    /// source too, within which the same rule applies.
     fn rows_to_evict(&self, new: &Happening) -> BTreeSet<u64> {
         let named: usize = self.history.iter().map(|row| row.change_count()).sum();
         let (mut rows, mut changes) = (self.history.len() + 1, named + new.change_count());
@@ -216,11 +217,23 @@ impl State {
             share.rows.push_back(row.as_ref());
             share.changes += row.change_count();
         }
+        let mut fleets: BTreeMap<&str, bool> = BTreeMap::new();
+        let mut groups: BTreeMap<_, Vec<Share<'_>>> = BTreeMap::new();
+        for ((source, is_manual, is_alert), share) in shares {
+            let owner = source.and_then(|it| self.declaring_object(it)?.source.as_deref());
+            let fleet = owner.filter(|it| *fleets.entry(*it).or_insert_with(|| self.is_fleet(it)));
+            let group = (fleet.or(source), is_manual, is_alert, fleet.is_some());
+            groups.entry(group).or_default().push(share);
+        }
         while is_over(rows, changes) {
-            let largest = match rows > Happening::MAX_ROWS {
-                true => shares.values_mut().max_by_key(|it| it.rows.len()),
-                false => shares.values_mut().max_by_key(|it| it.changes),
+            let size = |share: &Share<'_>| match rows > Happening::MAX_ROWS {
+                true => share.rows.len(),
+                false => share.changes,
             };
+            let group = groups
+                .values_mut()
+                .max_by_key(|it| it.iter().map(size).sum::<usize>());
+            let largest = group.and_then(|it| it.iter_mut().max_by_key(|it| size(it)));
             let Some(oldest) = largest.and_then(|it| it.take_oldest()) else {
                 break;
             };

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use kelson_model::code::Code;
 use kelson_model::declared::{ENVIRONMENT, MAX_SOURCES};
+use kelson_model::history::Happening;
 use kelson_model::object::{DesiredObject, ObjectKey, PrunePolicy};
 use kelson_model::overrides::Order;
 use kelson_model::secret::SecretName;
@@ -175,6 +176,35 @@ fn a_branch_cannot_be_moved_to_another_namespace() {
     declaration.spec = moved.into();
     let command = world.stage(FLEET, vec![declaration], Vec::new());
     assert!(world.refused(command).message.contains("its namespace"));
+}
+
+#[test]
+fn the_instances_of_a_fleet_together_count_as_one_source_in_the_history() {
+    const INSTANCES: usize = 50;
+    let mut world = with_fleet();
+    let names = Vec::from_iter((0..INSTANCES).map(|it| format!("shops-{it}")));
+    let declare = |name: &String| {
+        let mut declaration = instance(json!({"file": name}), "shops");
+        declaration.key.name.clone_from(name);
+        declaration
+    };
+    accept(&mut world, FLEET, names.iter().map(declare).collect());
+    // This source has more rows than any instance.
+    let oldest = world.applied(SOURCE).unwrap();
+    let releases = Happening::MAX_ROWS / INSTANCES;
+    for _ in 0..2 * releases {
+        world.commit(Vec::new(), Vec::new());
+    }
+    for name in names.iter().cycle().take(Happening::MAX_ROWS) {
+        accept(&mut world, &format!("Environment/{name}"), Vec::new());
+    }
+    assert_eq!(world.state.history.len(), Happening::MAX_ROWS);
+    assert!(world.state.has_applied(SOURCE, &oldest));
+    for name in names {
+        let source = format!("Environment/{name}");
+        let rows = world.state.history.iter().filter(|it| it.source == source);
+        assert!(rows.count() >= releases - 6, "{source}");
+    }
 }
 
 #[test]
