@@ -117,6 +117,38 @@ fn a_dump_replaces_the_data_only_if_it_is_loaded_completely() -> Result<()> {
 }
 
 #[test]
+fn a_preview_starts_from_the_masked_backup_that_its_fleet_names() -> Result<()> {
+    let site = Site::start()?;
+    let repo = &site.0.repo;
+    let backup = json!({"mask": hook("sed -i s/ada/anonymous/ data/rows")});
+    for name in ["db", "payments"] {
+        commit_object(repo, "Service", name, service(backup.clone(), &["data"]))?;
+        site.shell(name, "echo ada >data/rows")?;
+        site.ok(&format!("backup create {name} --wait"))?;
+    }
+    let mut copy = service(json!({}), &[]);
+    copy["volumes"] = json!([{"name": "data", "size": "8Mi", "path": "data"}]);
+    for name in ["db", "payments"] {
+        let manifest = json!({"apiVersion": "kelson/v1", "kind": "Service", "metadata": {"name": name}, "spec": copy});
+        repo.write(&format!("kelson/base/{name}.yaml"), manifest.to_string())?;
+    }
+    commit_object(repo, "Overlay", "app", json!({"bases": ["base"]}))?;
+    let from = json!({"namespace": "default", "objects": ["Service/db"]});
+    let each = json!({"branches": "preview/*", "restoreFrom": from});
+    commit_object(
+        repo,
+        "Environment",
+        "pr",
+        json!({"overlay": "app", "each": each}),
+    )?;
+    repo.git(&["branch", "preview/a"])?;
+    site.until_shown("status -A", "pr/a")?;
+    site.ok("wait --env pr-a")?;
+    assert_eq!(site.ok("exec db -n pr/a -- cat data/rows")?, "anonymous\n");
+    site.fails("exec payments -n pr/a -- cat data/rows", "No such file")
+}
+
+#[test]
 fn the_guides_commands_restore_postgresql_and_copy_it_masked_to_another_namespace() -> Result<()> {
     let Some(package) = Package::find("postgresql")?.filter(|_| containers::enter()) else {
         return Ok(());

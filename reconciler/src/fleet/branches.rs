@@ -214,14 +214,18 @@ impl BranchList {
                 .as_ref()
                 .unwrap_or(fleet)
                 .declare(instance, origin.clone());
-            match object.and_then(|it| tenancy.object_denial(&it.key, &it.spec).map_or(Ok(it), Err))
-            {
+            let permitted = object.and_then(|it| {
+                let denial = tenancy.object_denial(&it.key, &it.spec);
+                let denial = denial.or_else(|| tenancy.instance_denial(&it.key, &it.spec));
+                denial.map_or(Ok(it), Err)
+            });
+            match permitted {
                 Ok(object) => desired
                     .loaded
                     .objects
                     .insert(LoadedObject::generated(object)),
                 Err(message) => {
-                    let hint = "choose a `namespace` within `spec.may.namespaces`";
+                    let hint = "use only namespaces within `spec.may.namespaces`";
                     faults.push(Fault::for_file(Code::BeyondRights, "", message, hint));
                 }
             }

@@ -12,7 +12,8 @@ mod route_grants;
 mod selection;
 
 pub use fleet::{
-    EACH_COMMIT, EACH_NAME, Each, FleetStep, Instance, InstanceOrigin, PullRequestFilter, is_fleet,
+    EACH_COMMIT, EACH_NAME, Each, FleetStep, Instance, InstanceOrigin, PullRequestFilter,
+    RestoreFrom, is_fleet,
 };
 pub use inheritance::{effective_spec, parent_of};
 pub use selection::selection_digest;

@@ -23,7 +23,6 @@ pub(crate) mod packages;
 pub(crate) mod pools;
 pub(crate) mod previews;
 pub(crate) mod queries;
-mod restore_selection;
 pub(crate) mod secrets;
 pub(crate) mod sources;
 pub(crate) mod store_backups;

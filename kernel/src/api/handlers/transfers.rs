@@ -10,21 +10,19 @@ use kelson_model::access::Role;
 use kelson_model::backup_spec::BACKUP_STORE;
 use kelson_model::backup_status::Backup;
 use kelson_model::code::Code;
-use kelson_model::feature::Feature;
 use kelson_model::id::Index;
 use kelson_model::object::{Namespace, ObjectKey};
 use kelson_model::principal::Principal;
 use kelson_model::volume_transfer::{
-    BackupOrigin, ChangeVolumes, RestorePreview, RestoreQuery, RestoreVolumes, RestoredObject,
-    RestoredVolume,
+    ChangeVolumes, RestorePreview, RestoreQuery, RestoreVolumes, RestoredObject,
 };
 use kelson_state::authz::{AccessScope, Requester};
 use kelson_state::command::Command;
 use kelson_state::report::transfers::transfer_view;
 use kelson_state::{Entry, Reply, State};
 
-use super::restore_selection::{Selection, emptied, select};
 use crate::api::http::{self, HttpError, HttpResult, QueryParams, offload, reply};
+use crate::backups::{Selection, origin, restored_object, select};
 use crate::handle::kernel::Kernel;
 
 pub(crate) async fn list(Shared(kernel): Shared<Kernel>, params: QueryParams) -> HttpResult {
@@ -274,13 +272,6 @@ fn select_dependency(
     })
 }
 
-fn origin(backup: &Backup, mask: Option<bool>) -> BackupOrigin {
-    BackupOrigin {
-        mask,
-        ..backup.into()
-    }
-}
-
 /// Whether the restore of a backup into a volume runs `load`, and whether it runs a mask.
 fn commands(
     state: &State,
@@ -293,27 +284,6 @@ fn commands(
     commands.map_or((false, false), |it| {
         (it.load.is_some(), !it.masks.is_empty())
     })
-}
-
-fn restored_object(
-    state: &State,
-    (key, selection): &(ObjectKey, Selection),
-    mask: Option<bool>,
-) -> RestoredObject {
-    let volumes = selection.iter().map(|((slot, name), it)| RestoredVolume {
-        slot: *slot,
-        name: name.clone(),
-        store: it.store.clone(),
-        backup: it.id.clone(),
-        origin: (it.file.is_some() || it.object.namespace != key.namespace || mask.is_some())
-            .then(|| origin(it, mask))
-            .filter(|_| state.has(Feature::DumpLoads)),
-    });
-    RestoredObject {
-        object: key.clone(),
-        volumes: volumes.collect(),
-        emptied: emptied(state, key, selection),
-    }
 }
 
 /// Describes what happens to dumps, and to data that has a mask or leaves its namespace.

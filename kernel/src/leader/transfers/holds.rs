@@ -1,4 +1,4 @@
-//! Lifts the hold of each new volume that no backup could fill.
+//! Lifts the hold of each new volume that no backup could fill, and seeds those of previews.
 //!
 //! *Guarantees*: a store that cannot be read lifts no hold, and delays no other store.
 
@@ -8,7 +8,7 @@ use std::time::Duration;
 use kelson_backoff::Backoff;
 use kelson_model::backup_status::Backup;
 use kelson_model::id::{AgentId, VolumeId};
-use kelson_model::object::Namespace;
+use kelson_model::object::{Namespace, ObjectKey};
 use kelson_model::volume_transfer::TransferPhase;
 use kelson_state::State;
 use kelson_state::command::{AdvanceVolumes, Command};
@@ -16,14 +16,21 @@ use kelson_state::record::Volume;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep};
 
+use super::seeds::seed;
 use crate::backups::blocks_new_volume;
 use crate::handle::leader_term::{LeaderLoopResult, LeaderTerm};
 use crate::handle::throttled_watch::ThrottledWatch;
 
 const INTERVAL: Duration = Duration::from_millis(200);
 
-/// A store, as one agent sees it: a mounted directory may be missing on others.
-type Lookup = (Namespace, String, AgentId);
+/// Where the backups of new volumes may be.
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
+enum Lookup {
+    /// A store, as one agent sees it: a mounted directory may be missing on others.
+    Store(Namespace, String, AgentId),
+    /// For the object of a preview: among those of another object.
+    Seed(ObjectKey, ObjectKey),
+}
 
 pub(crate) async fn run_holds(leader: LeaderTerm) -> LeaderLoopResult {
     let mut view = ThrottledWatch::new(leader.watch());
@@ -53,14 +60,14 @@ pub(crate) async fn run_holds(leader: LeaderTerm) -> LeaderLoopResult {
             {
                 continue;
             }
-            let Some(spec) = state
-                .backup_spec(object, name)
-                .filter(|_| !state.has_data(object, *slot, name))
-            else {
+            let store = state.backup_spec(object, name).map(|it| it.store);
+            let own = store.map(|it| Lookup::Store(object.namespace.clone(), it, *agent));
+            let origin = state.seed_of(object);
+            let lookup = origin.map(|it| Lookup::Seed(object.clone(), it)).or(own);
+            let Some(lookup) = lookup.filter(|_| !state.has_data(object, *slot, name)) else {
                 decide(&leader, volume, None).await;
                 continue;
             };
-            let lookup = (object.namespace.clone(), spec.store, *agent);
             let (next, backoff) = retries.entry(*id).or_insert_with(|| {
                 (
                     Instant::now(),
@@ -89,7 +96,46 @@ pub(crate) async fn run_holds(leader: LeaderTerm) -> LeaderLoopResult {
     }
 }
 
-async fn look_up(leader: LeaderTerm, (namespace, store, agent): Lookup, volumes: Vec<VolumeId>) {
+async fn look_up(leader: LeaderTerm, lookup: Lookup, volumes: Vec<VolumeId>) {
+    match lookup {
+        Lookup::Store(namespace, store, agent) => {
+            look_in_store(leader, (namespace, store, agent), volumes).await;
+        }
+        Lookup::Seed(key, origin) => look_for_seed(&leader, (&key, &origin), volumes).await,
+    }
+}
+
+async fn look_for_seed(
+    leader: &LeaderTerm,
+    (key, origin): (&ObjectKey, &ObjectKey),
+    volumes: Vec<VolumeId>,
+) {
+    let state = leader.state();
+    let volumes = Vec::from_iter(
+        volumes
+            .iter()
+            .filter_map(|it| state.volumes.get(it).cloned()),
+    );
+    drop(state);
+    let Some(first) = volumes.first() else {
+        return;
+    };
+    let reason = match seed(leader, (key, origin), first.agent).await {
+        // The restore replaces these volumes, or the next lookup decides about them.
+        Ok(true) => return,
+        Ok(false) => None,
+        Err(why) => Some(format!("it cannot be restored from {origin}: {why}")),
+    };
+    for volume in &volumes {
+        decide(leader, volume, reason.clone()).await;
+    }
+}
+
+async fn look_in_store(
+    leader: LeaderTerm,
+    (namespace, store, agent): (Namespace, String, AgentId),
+    volumes: Vec<VolumeId>,
+) {
     let backups = leader.list_backups(&namespace, &store, Some(agent)).await;
     let state = leader.state();
     for id in volumes {

@@ -7,6 +7,7 @@ mod driver;
 mod fill;
 mod holds;
 mod load;
+mod seeds;
 
 pub(super) use driver::run_transfers;
 pub(super) use holds::run_holds;

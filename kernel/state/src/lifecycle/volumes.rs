@@ -110,7 +110,8 @@ pub(super) fn attach_volumes(
                 is_enforced: request.enforce_size,
             };
             let is_held = state.has(Feature::SharedVolumes)
-                && state.slot_backup(object, slot, &request.name).is_some();
+                && (state.slot_backup(object, slot, &request.name).is_some()
+                    || state.seed_of(object).is_some());
             state.put_volume(Volume {
                 hold: is_held.then(String::new),
                 ..Volume::new(label, agent, context.wall)

@@ -3,6 +3,7 @@
 use kelson_model::declared::{self, ENVIRONMENT, Git, Instance, SourceSpec};
 use kelson_model::feature::Feature;
 use kelson_model::id::Revision;
+use kelson_model::object::ObjectKey;
 use kelson_model::overrides::Order;
 use kelson_model::quantity::Millis;
 use kelson_model::secret::SecretName;
@@ -62,6 +63,16 @@ impl State {
         let is_free = record.overrides.is_empty() && record.holds.is_empty();
         let known = [record.observed.as_ref(), record.applied.as_ref()];
         (instance.revision).filter(|it| is_free && !known.contains(&Some(it)))
+    }
+
+    /// The object whose backups fill the new volumes of a preview's object, while its fleet may
+    /// manage that object's namespace.
+    pub fn seed_of(&self, key: &ObjectKey) -> Option<ObjectKey> {
+        let (fleet, instance) = self.instance(self.objects.get(key)?.source.as_ref()?)?;
+        let from = instance.restore_from?;
+        let is_allowed = from.objects.contains(&format!("{}/{}", key.kind, key.name))
+            && self.tenancy(fleet)?.covers(&from.namespace);
+        is_allowed.then(|| ObjectKey::new(&key.kind, from.namespace, &key.name))
     }
 
     /// The secret of the same name that a fleet shares with the instance in a secret's namespace.

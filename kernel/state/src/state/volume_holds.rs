@@ -1,9 +1,9 @@
 //! Keeps tasks from starting on an empty volume whose data may be in a BackupStore.
 //!
-//! *Flow*: a new volume with `backup` is created held, and sessions withhold the run orders of its
-//! tasks. The leader lifts the hold if the store has no backup of it. Otherwise a restore replaces
-//! the volume, or a user lifts the hold. *Guarantees*: a held volume never reaches its agent, so it
-//! has no data and is never backed up.
+//! *Flow*: a new volume with `backup` or a [seed](State::seed_of) is created held, and sessions
+//! withhold the run orders of its tasks. The leader lifts the hold if the store has no backup of
+//! it. Otherwise a restore replaces the volume, or a user lifts the hold. *Guarantees*: a held
+//! volume never reaches its agent, so it has no data and is never backed up.
 
 use std::sync::Arc;
 

@@ -128,6 +128,7 @@ impl Fleet {
             rollback: false,
             shared_secrets: self.enclosing.clone(),
             hosts: Vec::new(),
+            restore_from: self.each.restore_from.clone(),
         }
     }
 

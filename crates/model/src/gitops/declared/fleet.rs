@@ -33,6 +33,8 @@ pub struct Each {
     pub max: Option<u32>,
     /// How long after its last commit a branch loses its instance.
     pub expire_after: Option<Millis>,
+    /// The backups with which a branch's volumes start.
+    pub restore_from: Option<RestoreFrom>,
 }
 
 impl Each {
@@ -48,6 +50,16 @@ pub struct PullRequestFilter {
     pub label: Option<String>,
     /// The name of a forge receiver; absent: the one for the Source's repository.
     pub forge: Option<String>,
+}
+
+/// The objects whose backups fill the new volumes of a branch's objects of the same names.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct RestoreFrom {
+    /// Their namespace.
+    pub namespace: Namespace,
+    /// Each as `KIND/NAME`.
+    pub objects: Vec<String>,
 }
 
 /// One step of a release through a fleet.
@@ -100,6 +112,9 @@ pub struct Instance {
     /// For a branch: the only hosts that its Routes may have.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub hosts: Vec<String>,
+    /// For a branch: the backups with which its volumes start.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub restore_from: Option<RestoreFrom>,
 }
 
 impl Instance {
@@ -140,12 +155,21 @@ impl SourceSpec {
 
 impl Tenancy {
     /// Why it may not set an instance, if so. Only a fleet may, and it can share only the secrets
-    /// that its own tasks could read.
+    /// and data that its own tasks could read.
     pub fn instance_denial(&self, key: &ObjectKey, spec: &Spec) -> Option<String> {
         let instance = Instance::of(key, spec)?;
         let own = self.chain.first();
         if own.is_none_or(|(_, it)| it.fleet_namespace.as_ref() != Some(&key.namespace)) {
             return Some(format!("only an Environment with `each` can set {key}"));
+        }
+        if let Some(from) = instance
+            .restore_from
+            .filter(|it| !self.covers(&it.namespace))
+        {
+            let namespace = from.namespace;
+            return Some(format!(
+                "{key} may not use the backups of the namespace {namespace}"
+            ));
         }
         let shared = instance.shared_secrets?;
         let target = SourceSpec::from_spec(spec).ok();

@@ -208,6 +208,35 @@ fn the_instances_of_a_fleet_together_count_as_one_source_in_the_history() {
 }
 
 #[test]
+fn a_branch_waits_only_for_the_backups_that_its_fleet_names_and_may_read() {
+    let mut world = with_fleet();
+    let from = |namespace: &str| {
+        let mut declaration = instance(json!({"branch": "a"}), "shops");
+        let mut spec = declaration.spec.value();
+        let from = json!({"namespace": namespace, "objects": ["Service/db"]});
+        spec["instance"]["restoreFrom"] = from;
+        declaration.spec = spec.into();
+        vec![declaration]
+    };
+    let command = world.stage(FLEET, from("bank"), Vec::new());
+    assert!(world.refused(command).message.contains("backups"));
+    accept(&mut world, FLEET, from("shops/staging"));
+    let keys = ["db", "payments"].map(|it| service_in("shops/a", it));
+    let objects = keys
+        .iter()
+        .map(|it| desired(it, with_volume(spec("db", 1), 1)));
+    accept(&mut world, INSTANCE, objects.collect());
+    let agent = world.attach(volume_agent(4, 4096));
+    for key in &keys {
+        world.launch(key, 0, agent);
+    }
+    let held = Vec::from_iter(world.state.held_volumes().map(|it| &it.object));
+    assert_eq!(held, [&keys[0]]);
+    let seeds = keys.each_ref().map(|it| world.state.seed_of(it));
+    assert_eq!(seeds, [Some(service_in("shops/staging", "db")), None]);
+}
+
+#[test]
 fn a_suspended_fleet_suspends_its_instances() {
     let mut world = with_fleet();
     accept(

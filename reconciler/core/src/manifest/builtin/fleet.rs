@@ -33,6 +33,21 @@ pub(super) fn fleet_fields() -> Value {
                     "type": "integer", "minimum": 1, "maximum": 1000,
                 },
                 "expireAfter": duration("For previews: deletes an instance this long after its last commit. Default: never."),
+                "restoreFrom": {
+                    "description": "For previews: fills new volumes from the newest backups of other objects. A preview's code can read all of that data.",
+                    "type": "object", "additionalProperties": false, "required": ["namespace", "objects"],
+                    "properties": {
+                        "namespace": {
+                            "description": "The namespace of those objects, which the Environment must be permitted to manage.",
+                            "type": "string", "format": "namespace",
+                        },
+                        "objects": {
+                            "description": "The objects, each as KIND/NAME. Each fills the preview's object of the same kind and name.",
+                            "type": "array", "minItems": 1, "maxItems": 64,
+                            "items": {"type": "string", "pattern": "^[A-Z][A-Za-z0-9]{0,62}/[a-z0-9-]{1,63}$"},
+                        },
+                    },
+                },
             },
         },
         "namespace": text("Overrides the namespace of all objects. With `each`, it contains $(each.name), and defaults to NAME/$(each.name)."),
@@ -112,6 +127,7 @@ fn each_errors(each: &Each, spec: &SourceSpec) -> Vec<Violation> {
     let branch_fields = [
         ("max", each.max.is_some()),
         ("expireAfter", each.expire_after.is_some()),
+        ("restoreFrom", each.restore_from.is_some()),
     ];
     for (field, is_set) in branch_fields {
         if is_set && each.files.is_some() {

@@ -4,13 +4,14 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use kelson_model::backup_spec::BACKUP_STORE;
 use kelson_model::backup_status::{Backup, BackupRun};
+use kelson_model::feature::Feature;
 use kelson_model::object::ObjectKey;
 use kelson_model::time::WallTime;
-use kelson_model::volume_transfer::RestoreQuery;
+use kelson_model::volume_transfer::{BackupOrigin, RestoreQuery, RestoredObject, RestoredVolume};
 use kelson_state::State;
 
 /// The backup for each slot and volume name.
-pub(super) type Selection = BTreeMap<(u32, String), Backup>;
+pub(crate) type Selection = BTreeMap<(u32, String), Backup>;
 
 /// The volume that a backup fills. That of a group goes to its first member, which starts first.
 fn destination(
@@ -109,7 +110,7 @@ fn check_runs(
 /// Selects the newest verified backups, of the nearest origin. With an ID, it selects that backup,
 /// and for the slot's other volumes those of its run, or else the nearest in time. `is_unit`
 /// extends that to the other slots.
-pub(super) fn select(
+pub(crate) fn select(
     state: &State,
     key: &ObjectKey,
     query: &RestoreQuery,
@@ -222,7 +223,7 @@ pub(super) fn select(
 
 /// The slots of the groups that are restored from one member's backup. Any data that they kept
 /// would be newer than their primary's.
-pub(super) fn emptied(state: &State, key: &ObjectKey, selection: &Selection) -> Vec<u32> {
+fn emptied(state: &State, key: &ObjectKey, selection: &Selection) -> Vec<u32> {
     let wanted = state.slot_groups(key).into_iter().flatten().flatten();
     let all = wanted.chain(state.volumes_of(key).map(|it| it.slot));
     let restored = selection
@@ -232,4 +233,33 @@ pub(super) fn emptied(state: &State, key: &ObjectKey, selection: &Selection) -> 
     Vec::from_iter(BTreeSet::from_iter(
         all.filter(|slot| groups.iter().any(|it| it.contains(slot))),
     ))
+}
+
+pub(crate) fn origin(backup: &Backup, mask: Option<bool>) -> BackupOrigin {
+    BackupOrigin {
+        mask,
+        ..backup.into()
+    }
+}
+
+/// The part of a restore request for one object.
+pub(crate) fn restored_object(
+    state: &State,
+    (key, selection): &(ObjectKey, Selection),
+    mask: Option<bool>,
+) -> RestoredObject {
+    let volumes = selection.iter().map(|((slot, name), it)| RestoredVolume {
+        slot: *slot,
+        name: name.clone(),
+        store: it.store.clone(),
+        backup: it.id.clone(),
+        origin: (it.file.is_some() || it.object.namespace != key.namespace || mask.is_some())
+            .then(|| origin(it, mask))
+            .filter(|_| state.has(Feature::DumpLoads)),
+    });
+    RestoredObject {
+        object: key.clone(),
+        volumes: volumes.collect(),
+        emptied: emptied(state, key, selection),
+    }
 }
