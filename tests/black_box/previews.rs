@@ -14,7 +14,7 @@ use parking_lot::Mutex;
 use rustix::process::Signal;
 use serde_json::{Value, json};
 
-use crate::cluster::{DEADLINE, text};
+use crate::cluster::{Cluster, DEADLINE, text};
 use crate::image_delivery::Gitea;
 use crate::image_updates::{Listening, SECRET, shows};
 use crate::images::manifest;
@@ -33,10 +33,10 @@ trait Forge {
 }
 
 /// Commits the fleet `pr`, whose Service answers with `main`.
-fn commit_fleet(repo: &TestRepo, filter: &str) {
+fn commit_fleet(repo: &TestRepo, each: &str) {
     let route = "hosts: [\"$(each.name).preview.test\"], \
                  rules: [{path: /, service: web, port: http}]";
-    let fleet = format!("overlay: app, each: {{pullRequests: {{{filter}}}}}");
+    let fleet = format!("overlay: app, each: {{{each}}}");
     for (file, content) in [
         ("base/web", service("web").text("main").yaml()),
         ("base/route", manifest("Route", "web", route)),
@@ -288,7 +288,7 @@ fn with_scripted(kind: &str) {
         api.url("")
     );
     configure(&listening.cluster.dev, "t0ken", &receiver);
-    commit_fleet(&repo, "label: preview, forge: forge");
+    commit_fleet(&repo, "pullRequests: {label: preview, forge: forge}");
     track(&listening, &format!("file://{}", repo.path().display()), "");
     scenario(&mut listening, &*forge, &repo, Listening::ring);
 
@@ -314,6 +314,24 @@ fn pull_requests_on_github_have_previews_until_they_are_closed() {
 #[test]
 fn merge_requests_on_gitlab_have_previews_until_they_are_merged() {
     with_scripted("gitlab");
+}
+
+#[test]
+fn an_idle_preview_has_no_task_until_the_next_request() {
+    let Cluster { repo, dev } = Cluster::empty();
+    commit_fleet(&repo, "branches: 'preview/*', idleAfter: 1s");
+    repo.git(&["branch", "preview/7"]).unwrap();
+    for _ in 0..2 {
+        serves(&dev, 7, "main");
+        dev.wait_for("no task runs", DEADLINE, |cli| {
+            let tasks = cli.ok(&["tasks", "-A"])?;
+            Ok(match tasks.contains("running") {
+                true => Look::NotYet(tasks),
+                false => Look::Found(()),
+            })
+        })
+        .unwrap();
+    }
 }
 
 impl Gitea {
@@ -395,7 +413,7 @@ fn slow_delivery_pull_requests_on_gitea_have_previews_until_they_are_closed() {
     ] {
         configure(&listening.cluster.dev, &gitea.token, &entry);
     }
-    commit_fleet(&repo, "label: preview");
+    commit_fleet(&repo, "pullRequests: {label: preview}");
     gitea.push_to(&repo, "ada", "main");
     gitea.api("POST", "orgs", &json!({"username": "guests"}));
     let config = json!({"url": listening.url(), "content_type": "json", "secret": SECRET});

@@ -12,7 +12,7 @@ use kelson_model::secret::KeyView;
 use kelson_model::source::Fault;
 use kelson_model::spec::Spec;
 use kelson_model::task_security::TaskSecurity;
-use kelson_reconciler_core::fleet::Fleet;
+use kelson_reconciler_core::fleet::{Fleet, scale_to_zero};
 use kelson_reconciler_core::manifest::{
     Bindings, Checker, FileCache, FileOutcome, Kinds, Layout, LiveRoutes, LoadedCommit,
     ManifestFile, OverlaySelector, Parameters, Policies, UnreadableFile, check_backups,
@@ -398,6 +398,9 @@ impl Loader {
         let loaded = check_namespaces(check_frameworks(loaded, kinds));
         let loaded = check_declarations(check_priorities(loaded, kinds));
         let mut loaded = check_release(loaded);
+        if let Some(idle_after) = self.parameters.idle_after {
+            scale_to_zero(&mut loaded, kinds, idle_after);
+        }
         check_clusters(&mut loaded);
         check_pools(&mut loaded);
         check_permissions(&mut loaded, &self.tenancy);

@@ -119,6 +119,7 @@ impl Fleet {
 
     /// An instance that has no revision yet, and shares the secrets of the enclosing namespace.
     pub fn instance(&self, name: &str, from: InstanceOrigin) -> Instance {
+        let idle_after = self.each.idle_after.unwrap_or(Each::DEFAULT_IDLE_AFTER);
         Instance {
             name: name.to_owned(),
             from,
@@ -128,6 +129,7 @@ impl Fleet {
             rollback: false,
             shared_secrets: self.enclosing.clone(),
             hosts: Vec::new(),
+            idle_after: self.each.files.is_none().then_some(idle_after),
             restore_from: self.each.restore_from.clone(),
         }
     }

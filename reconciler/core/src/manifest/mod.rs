@@ -28,6 +28,7 @@ pub use builtin::lifecycle::check_release;
 pub use builtin::namespace::check_namespaces;
 pub use builtin::priority::check_priorities;
 pub use builtin::resource::check_resource;
+pub(crate) use builtin::route::routes;
 pub use builtin::route::{LiveRoutes, check_routes};
 pub use builtin::signatures::{PublicKey, SignedCommit, check_verify};
 pub use builtin::source::{
@@ -57,11 +58,11 @@ pub(crate) use loading::objects::changed_keys;
 pub use loading::pending_kinds::WaitingObject;
 pub use loading::referenced_files::ReferencedFiles;
 pub use loading::resolve::{FileReference, resolve};
-pub use overlay::{ImageEditError, ImageReference, ImageReferenceError, image_name, set_image};
 pub use overlay::{
     Bindings, InstanceFile, Layout, ManifestListing, ManifestTree, OVERLAY, OverlaySelector,
     Parameters, Percentage, amended, is_within,
 };
+pub use overlay::{ImageEditError, ImageReference, ImageReferenceError, image_name, set_image};
 pub use overlay::{NoTag, OverlayImages, TagPolicy, TrackedImage};
 pub use pointer::join as pointer_join;
 pub use policy::{Policies, denials};

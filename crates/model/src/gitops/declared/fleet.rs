@@ -33,6 +33,8 @@ pub struct Each {
     pub max: Option<u32>,
     /// How long after its last commit a branch loses its instance.
     pub expire_after: Option<Millis>,
+    /// How long a branch's Services run without a request; absent: [`Each::DEFAULT_IDLE_AFTER`].
+    pub idle_after: Option<Millis>,
     /// The backups with which a branch's volumes start.
     pub restore_from: Option<RestoreFrom>,
 }
@@ -40,6 +42,8 @@ pub struct Each {
 impl Each {
     /// The default of `max`.
     pub const DEFAULT_MAX: u32 = 20;
+    /// The default of `idle_after`.
+    pub const DEFAULT_IDLE_AFTER: Millis = Millis(15 * 60_000);
 }
 
 /// Selects the pull requests of a fleet.
@@ -112,6 +116,9 @@ pub struct Instance {
     /// For a branch: the only hosts that its Routes may have.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub hosts: Vec<String>,
+    /// For a branch: how long its routed Services run without a request.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub idle_after: Option<Millis>,
     /// For a branch: the backups with which its volumes start.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub restore_from: Option<RestoreFrom>,

@@ -33,6 +33,7 @@ pub(super) fn fleet_fields() -> Value {
                     "type": "integer", "minimum": 1, "maximum": 1000,
                 },
                 "expireAfter": duration("For previews: deletes an instance this long after its last commit. Default: never."),
+                "idleAfter": duration("For previews: scales a Service behind a Route to zero after this long without a request. Default: 15m."),
                 "restoreFrom": {
                     "description": "For previews: fills new volumes from the newest backups of other objects. A preview's code can read all of that data.",
                     "type": "object", "additionalProperties": false, "required": ["namespace", "objects"],
@@ -127,6 +128,7 @@ fn each_errors(each: &Each, spec: &SourceSpec) -> Vec<Violation> {
     let branch_fields = [
         ("max", each.max.is_some()),
         ("expireAfter", each.expire_after.is_some()),
+        ("idleAfter", each.idle_after.is_some()),
         ("restoreFrom", each.restore_from.is_some()),
     ];
     for (field, is_set) in branch_fields {

@@ -10,6 +10,7 @@ use kelson_model::declared::SourceSpec;
 use kelson_model::id::Revision;
 use kelson_model::namespace::NAMESPACE;
 use kelson_model::object::Namespace;
+use kelson_model::quantity::Millis;
 use kelson_model::source::{Fault, Related};
 use serde_json::Value;
 
@@ -32,6 +33,8 @@ pub struct Parameters {
     pub name: Option<String>,
     /// For an instance: the file with its own variables, which is read from each commit.
     pub file: Option<String>,
+    /// For a preview: how long its routed Services run without a request.
+    pub idle_after: Option<Millis>,
     /// The variables, as JSON.
     vars: BTreeMap<String, String>,
     shared_secrets: Option<Namespace>,
@@ -49,6 +52,7 @@ impl Parameters {
             namespace: spec.target_namespace(),
             name: instance.map(|it| it.name.clone()),
             file: instance.and_then(|it| it.file()).map(str::to_owned),
+            idle_after: instance.and_then(|it| it.idle_after),
             vars: vars.collect(),
             shared_secrets: instance.and_then(|it| it.shared_secrets.clone()),
         }
