@@ -180,6 +180,8 @@ features! {
     AcmeProfiles = 5, before: "`ingress.acme.profile` is rejected";
     /// Backups are tested, and have a default schedule and `schedule: manual`.
     BackupTests = 5, before: "both fields are rejected, and no schedule means no backup";
+    /// An Environment names its cluster, and the configuration the clusters.
+    Clusters = 5, before: "both are rejected, and every cluster deploys every Environment";
     /// A template stores `copyImage: false`.
     DeclinedImageCopies = 5, before: "it is stored without the field";
     /// Restores load dumps, mask data and treat volumes as units.

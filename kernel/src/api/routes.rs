@@ -2,6 +2,7 @@
 //!
 //! A route is denied until `auth/access_control.rs` gives it a role.
 
+use kelson_model::ownership::{ClusterView, REPORT_PATH};
 use kelson_model::rollback::UndoPlan;
 use kelson_model::summary::Paged;
 use kelson_model::view::List;
@@ -230,6 +231,11 @@ fn gitops() -> Vec<Route> {
             .query(CHILDREN)
             .read("namespace")
             .to(handlers::sources::list_sources),
+        get::<List<ClusterView>>("/v1/clusters", "List the Environments of all clusters")
+            .to(handlers::clusters::list_clusters),
+        download(REPORT_PATH, "Report to another cluster", "application/json")
+            .to(handlers::clusters::report)
+            .on_leader(),
         get::<List<repository::Branch>>("/v1/git/branches", "List branches")
             .query("source!")
             .to(handlers::git::branches)

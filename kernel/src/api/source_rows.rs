@@ -36,7 +36,7 @@ pub(super) fn source_row(
         (source.held_deletion, source.selection) = (None, None);
     }
     if !detail.is_extended {
-        (source.unfinished, source.soak) = (None, None);
+        (source.unfinished, source.soak, source.ownership) = (None, None, None);
         (source.rolled_back, source.outlook, source.baselines) = Default::default();
     }
     source

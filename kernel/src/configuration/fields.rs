@@ -8,6 +8,7 @@ use kelson_model::text::trim_input;
 use kelson_model::time::WallTime;
 use kelson_trust::{ExternalTls, Fetcher, Secret, github_app_jwt};
 
+use super::clusters::validate_cluster;
 use super::prometheus::Prometheus;
 
 /// The limit of a name that a manifest refers to.
@@ -55,6 +56,7 @@ pub(super) fn public_fields(kind: ConfigKind) -> &'static [&'static str] {
             "commit-email",
         ],
         ConfigKind::Webhook => &[],
+        ConfigKind::Cluster => &["self", "url"],
         ConfigKind::Prometheus => &["url", "namespaces", "ca.pem", "aws-region"],
         ConfigKind::Registry => &["mirrors", "insecure", "ca.pem", "namespaces"],
         ConfigKind::LogSink => &[
@@ -82,6 +84,7 @@ fn secret_fields(kind: ConfigKind) -> &'static [&'static str] {
         // Some forges take the token as the user name.
         ConfigKind::Git => &["username", "token", "password", "identity", "commit-key"],
         ConfigKind::Webhook => &["secret"],
+        ConfigKind::Cluster => &["token"],
         ConfigKind::Registry => &["credentials"],
         ConfigKind::LogSink => &["headers", "client.pem"],
         ConfigKind::Prometheus => &[
@@ -125,9 +128,8 @@ pub(crate) fn set_field(
             "`{field}` contains a NUL character; save it as UTF-8"
         ));
     }
-    if value.contains('\n')
-        && (SINGLE_LINE.contains(&field) || field == "url" && kind != ConfigKind::Git)
-    {
+    let has_urls = matches!(kind, ConfigKind::Git | ConfigKind::Cluster);
+    if value.contains('\n') && (SINGLE_LINE.contains(&field) || field == "url" && !has_urls) {
         return Err(format!("`{field}` must be a single line"));
     }
     if public_fields(kind).contains(&field) && value.contains("PRIVATE KEY-----") {
@@ -179,6 +181,7 @@ pub(crate) fn validate(kind: ConfigKind, name: &str, values: &ConfigValues) -> R
             .map_err(|it| it.to_string()),
         ConfigKind::LogSink => validate_sink(values),
         ConfigKind::Prometheus => Prometheus::new(values).map(drop),
+        ConfigKind::Cluster => validate_cluster(name, values),
     }
 }
 

@@ -2,6 +2,7 @@
 //! shipping events and audit records to its log sinks.
 
 pub(crate) mod apply;
+pub(crate) mod clusters;
 pub(crate) mod entries;
 pub(crate) mod fields;
 pub(crate) mod prometheus;

@@ -109,6 +109,7 @@ impl LeaderLoop {
             Self::new("canary analysis", super::canary::run_canaries),
             Self::new("volume transfers", super::transfers::run_transfers),
             Self::new("volume holds", super::transfers::run_holds),
+            Self::new("clusters", super::clusters::run_clusters),
             Self::new("workload CA", super::workload_ca::run_workload_ca),
             Self::new("members", run_membership),
             Self::new("clock", run_clock),

@@ -5,6 +5,7 @@ mod alerts;
 mod autoscaler;
 mod canary;
 mod clock_skew;
+mod clusters;
 mod evictions;
 mod frameworks;
 mod isolation;

@@ -43,6 +43,7 @@ pub mod assignment;
 mod audit;
 pub mod authz;
 pub mod certificate_names;
+pub mod clusters;
 pub mod codec;
 pub mod command;
 mod compat;

@@ -56,7 +56,7 @@ pub use self::node_conditions::{
     condition_row, explain_node_conditions, network_condition_of, node_conditions,
 };
 pub use self::promotion::{explain_promotion, next_promotion};
-use self::source_status::source_status;
+use self::source_status::{explain_cluster, source_status};
 pub use self::wording::{describe_volume, line, short_list, short_object_list};
 pub use self::workload_record::{
     HIGH_ERROR_RATE, explain_restarts, explain_rollback, explain_symptom, workload_record,
@@ -148,6 +148,9 @@ fn declared_health(
             "nothing has been fetched yet".to_owned(),
         );
     };
+    if let Some((health, it)) = explain_cluster(state, &record.name) {
+        return reported(health, &it.reason, it.message);
+    }
     if let Some(next) = state.unread_revision(record) {
         let message = format!("{} has not been read yet", next.short());
         return reported(Health::Progressing, "Updating", message);

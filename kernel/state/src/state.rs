@@ -37,6 +37,7 @@ mod network_policy;
 mod node_conditions;
 mod overrides;
 mod owned;
+mod ownership;
 mod priorities;
 mod probation;
 mod redaction;

@@ -184,6 +184,16 @@ pub struct SourceStatus {
     /// Set if it is an instance of a fleet.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub instance: Option<InstanceStatus>,
+    /// Set for an Environment that has, or had, a `cluster`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub cluster: Option<crate::ownership::ClusterStatus>,
+}
+
+impl SourceStatus {
+    /// Whether it is an Environment that the answering cluster does not run.
+    pub fn is_remote(&self) -> bool {
+        self.cluster.as_ref().is_some_and(|it| !it.role.is_owner())
+    }
 }
 
 /// An instance's relation to its fleet.

@@ -134,6 +134,9 @@ pub struct SourceSpec {
     pub after: Option<String>,
     /// How long it must be healthy there.
     pub soak: Option<Millis>,
+    /// For an Environment: the only cluster that deploys it; absent: all that declare it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub cluster: Option<String>,
     /// For an Environment: the namespace of all its objects. A fleet's refers to `$(each.name)`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub namespace: Option<String>,

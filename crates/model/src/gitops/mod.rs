@@ -6,6 +6,7 @@ pub mod drift;
 pub mod history;
 pub mod outlook;
 pub mod overrides;
+pub mod ownership;
 pub mod prune_guard;
 pub mod reason;
 pub mod rollback;

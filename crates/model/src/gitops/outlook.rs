@@ -5,6 +5,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::id::{Digest, Index, Revision};
 use crate::object::ObjectKey;
+use crate::ownership::EarlierClusters;
 
 /// What the reconciler has found in revisions that a source does not apply now. The kernel reads
 /// no repository, so it decides requests by this.
@@ -19,6 +20,9 @@ pub struct Outlook {
     pub unchanged: Option<Revision>,
     /// A new [selection](crate::declared::selection_digest) that changes no object any more.
     pub selection: Option<Digest>,
+    /// While this cluster claims the Environment: where its history has assigned it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub earlier_clusters: Option<EarlierClusters>,
 }
 
 impl Outlook {

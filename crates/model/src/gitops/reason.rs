@@ -111,6 +111,8 @@ words! {
         RolledBack,
         /// The source whose repository the Environment reads is pinned.
         SourcePinned,
+        /// The Environment names another cluster than the one that runs it, or may run there.
+        OtherCluster,
     }
 }
 

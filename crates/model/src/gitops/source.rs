@@ -11,6 +11,7 @@ use crate::id::{Digest, Index, Revision};
 use crate::object::{Health, ObjectKey, Sync};
 use crate::outlook::{Outlook, RolledBack};
 use crate::overrides::{Order, Override};
+use crate::ownership::Ownership;
 use crate::quantity::Millis;
 use crate::reason::{HoldReason, KeptReason};
 use crate::soak::{Soak, SoakClock, Version};
@@ -292,6 +293,9 @@ pub struct SourceRecord {
     /// What undecided holds compare with.
     #[serde(default, skip_serializing_if = "is_zero")]
     pub baselines: Baselines,
+    /// For an Environment that has, or had, a `cluster`: this cluster's part in it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub ownership: Option<Box<Ownership>>,
 }
 
 /// The revisions that were applied when holds began that are neither confirmed nor reverted. A pin

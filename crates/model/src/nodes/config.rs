@@ -25,17 +25,20 @@ pub enum ConfigKind {
     LogSink,
     /// A Prometheus server that the autoscaler may query.
     Prometheus,
+    /// The name of this cluster, or how to read another one.
+    Cluster,
 }
 
 impl ConfigKind {
     /// Every kind.
-    pub const ALL: [Self; 6] = [
+    pub const ALL: [Self; 7] = [
         Self::Receiver,
         Self::Git,
         Self::Webhook,
         Self::Registry,
         Self::LogSink,
         Self::Prometheus,
+        Self::Cluster,
     ];
 
     /// Its name in commands and in the API.
@@ -47,6 +50,7 @@ impl ConfigKind {
             Self::Registry => "registry",
             Self::LogSink => "log-sink",
             Self::Prometheus => "prometheus",
+            Self::Cluster => "cluster",
         }
     }
 

@@ -133,6 +133,8 @@ const ROUTES: &[Route] = &[
     route("/v1/packages/plan", READER, Scope::Cluster),
     route("/v1/packages/install", OPERATOR, Scope::Cluster),
     route("/v1/sources", READER, Scope::Namespace),
+    route("/v1/clusters", READER, Scope::Cluster),
+    route("/v1/clusters/report", READER, Scope::Cluster),
     route("/v1/drift", READER, Scope::Namespace),
     route("/v1/events", READER, Scope::MaybeObject),
     route("/v1/objects", READER, Scope::Namespace),

@@ -22,6 +22,7 @@ mod hash;
 mod journal;
 mod node;
 mod object;
+mod ownership;
 mod primitives;
 mod probation;
 mod recorded_turn;

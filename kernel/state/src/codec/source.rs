@@ -49,7 +49,7 @@ form!(SourceRecord {
     confirmed as Omitted, released, pruned, prune_window, kept, waiting_more, observed_by as Name,
     applied_by as Name, overrides since 2, fate since 2, asked since 2, consent since 2,
     held_deletion since 4, selection since 4, unfinished since 5, soak since 5,
-    rolled_back since 5, outlook since 5, baselines since 5,
+    rolled_back since 5, outlook since 5, baselines since 5, ownership since 5,
 });
 form!(Baselines { history, changes });
 form!(Soak {
@@ -90,7 +90,8 @@ form!(Outlook {
     waiting,
     committed,
     unchanged,
-    selection
+    selection,
+    earlier_clusters
 });
 form!(WaitingRevision { revision, by as Name, restores });
 form!(HeldDeletion { hold, applied });

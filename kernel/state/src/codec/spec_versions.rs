@@ -58,6 +58,9 @@ pub(super) fn check_spec_fields(command: &Command, state: &State) -> Result<(), 
             "a restore with commands or dependencies",
         );
     }
+    if matches!(command, Command::SetConfig(set) if set.key.starts_with("cluster/")) {
+        return require(state, Feature::Clusters, "an entry of kind cluster");
+    }
     if matches!(command, Command::SetField(set) if set.is_revert()) {
         return require(state, Feature::DriftRevert, "'drift revert'");
     }
@@ -91,6 +94,9 @@ fn check(state: &State, key: &ObjectKey, spec: &Value) -> Result<(), Refusal> {
         }
         if spec.pointer("/may/hostAccess").is_some() {
             require_field(Feature::HostAccess, "/may/hostAccess")?;
+        }
+        if spec.get("cluster").is_some() {
+            require_field(Feature::Clusters, "cluster")?;
         }
         for field in ["each", "steps", "namespace", "vars", "instance"] {
             if spec.get(field).is_some() {

@@ -378,6 +378,11 @@ commands! {
     AdvanceUpgrade(AdvanceUpgrade)
         = 110 "advanceUpgrade" since [2] by leader => advance_upgrade::apply;
 
+    /// Changes this cluster's part in the Environments that name a cluster.
+    #[serde(skip)]
+    UpdateOwnership(UpdateOwnership)
+        = 115 "updateOwnership" since [5] by leader => update_ownership::apply;
+
     /// Starts or cancels a move or restore.
     #[serde(skip)]
     ChangeVolumes(ChangeVolumes)

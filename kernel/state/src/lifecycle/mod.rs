@@ -10,6 +10,7 @@ mod lost_tasks;
 mod migrations;
 mod node_health;
 mod objects;
+pub(crate) mod ownership;
 mod removal;
 mod rename;
 mod reservations;

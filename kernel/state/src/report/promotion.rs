@@ -1,8 +1,11 @@
 //! Explains what the next promotion to an environment is waiting for.
 
+use std::borrow::Cow;
+
 use kelson_model::code::Code;
 use kelson_model::id::Revision;
 use kelson_model::overrides::Order;
+use kelson_model::ownership::ClusterRole;
 use kelson_model::quantity::Millis;
 use kelson_model::reason::HoldReason;
 use kelson_model::repository::NextPromotion;
@@ -15,9 +18,9 @@ use crate::state::State;
 /// An environment whose predecessor runs something that it does not have yet.
 struct Pending<'a> {
     record: &'a SourceRecord,
-    before: &'a SourceRecord,
+    before: Cow<'a, SourceRecord>,
     /// The predecessor's revision.
-    newest: &'a Revision,
+    newest: Revision,
     soak: Millis,
 }
 
@@ -25,13 +28,14 @@ impl<'a> Pending<'a> {
     fn of(state: &'a State, source: &str) -> Option<Self> {
         let spec = state.declaration(source)?;
         let before = state.sources.get(&spec.preceding_environment(source)?)?;
+        let before = before.as_deployed();
         let pending = Self {
-            record: state.sources.get(source)?,
+            record: promoted_here(state, source)?,
+            newest: before.applied.clone()?,
             before,
-            newest: before.applied.as_ref()?,
             soak: spec.soak.unwrap_or(Millis(0)),
         };
-        (!pending.has(pending.newest)).then_some(pending)
+        (!pending.has(&pending.newest)).then_some(pending)
     }
 
     /// Whether this revision is promoted, or one with the same content.
@@ -57,6 +61,33 @@ impl<'a> Pending<'a> {
     }
 }
 
+/// The record of a source, unless its promotions are another cluster's business.
+fn promoted_here<'a>(state: &'a State, source: &str) -> Option<&'a SourceRecord> {
+    let role = state.ownership(source).map(|it| it.role);
+    let is_here = !matches!(role, Some(ClusterRole::Elsewhere | ClusterRole::Leaving));
+    state
+        .sources
+        .get(source)
+        .filter(|_| is_here)
+        .map(|it| &**it)
+}
+
+/// Explains that the state of a source's predecessor is unknown, because another cluster has it.
+fn explain_unknown(state: &State, source: &str) -> Option<Explanation> {
+    promoted_here(state, source)?;
+    let name = state.declaration(source)?.preceding_environment(source)?;
+    let before = state.sources.get(&name)?;
+    let is_unknown = before.is_remote() && before.remote().is_none();
+    let why = &before
+        .ownership
+        .as_ref()
+        .filter(|_| is_unknown)?
+        .observation
+        .message;
+    let message = format!("nothing is promoted while the state of {name} is unknown: {why}");
+    Some(line(HoldReason::Promotion.word(), message))
+}
+
 /// The next automatic promotion to a source, if a version is soaking for it.
 pub fn next_promotion(state: &State, source: &str) -> Option<NextPromotion> {
     Pending::of(state, source)?.next()
@@ -64,18 +95,20 @@ pub fn next_promotion(state: &State, source: &str) -> Option<NextPromotion> {
 
 /// The revision that is next to be promoted to a source and when, or why none is.
 pub fn explain_promotion(state: &State, source: &str) -> Option<Explanation> {
-    let pending = Pending::of(state, source)?;
+    let Some(pending) = Pending::of(state, source) else {
+        return explain_unknown(state, source);
+    };
     // Only git knows which of two commits is older.
     let mut errors = pending.record.errors.iter();
     if let Some(older) = errors.find(|it| it.code == Code::OlderNotPromoted) {
         return Some(line(HoldReason::Promotion.word(), older.message.clone()));
     }
-    let before = pending.before;
+    let before = &*pending.before;
     let (short, name) = (pending.newest.short(), &before.name);
     let mut orders = before.overrides.iter().map(|it| &it.order);
     let is_stopped = orders.any(|it| matches!(it, Order::Pin(_) | Order::Suspend(None)));
     let message = if let Some(NextPromotion { revision, due }) = pending.next() {
-        let advice = match revision == *pending.newest {
+        let advice = match revision == pending.newest {
             true => "`kelson promote` does not wait".to_owned(),
             false => format!(
                 "{short} has replaced it there: to skip it, revert its change or run `kelson promote`"
@@ -86,7 +119,7 @@ pub fn explain_promotion(state: &State, source: &str) -> Option<Explanation> {
     } else if is_stopped || before.deviates_from_branch() {
         let reason = SourceRecord::deviation_reason(&before.overrides);
         format!("nothing is promoted while {name} {reason}")
-    } else if let Some((by, _)) = state.rolled_back_in_chain(name, pending.newest) {
+    } else if let Some((by, _)) = state.rolled_back_in_chain(name, &pending.newest) {
         format!("{short} is not promoted: one of its releases was rolled back in {by}")
     } else {
         let health = before.health();

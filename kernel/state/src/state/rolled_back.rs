@@ -42,7 +42,9 @@ impl State {
                 rows.map(|it| it.index).collect()
             }
         };
-        releases.iter().filter(move |release| {
+        let remote = self.sources.get(source).and_then(|it| it.remote());
+        let reported = remote.into_iter().flat_map(|it| &it.deployment.rolled_back);
+        let own = releases.iter().filter(move |release| {
             // The earlier waves of the replacing revision precede the replacement.
             let is_before_end = |index: Index| {
                 let until = release.until.as_ref();
@@ -50,7 +52,8 @@ impl State {
             };
             let mut applied = applied.iter();
             applied.any(|index| *index >= release.from && is_before_end(*index))
-        })
+        });
+        own.chain(reported.filter(move |it| it.revision == *revision))
     }
 
     /// A release in `revision` that this environment or a preceding one has rolled back, with the
@@ -345,7 +348,7 @@ impl State {
 
     /// Ends the soaks of the revisions that contain a release which `source` has rolled back, and
     /// takes back their promotions that are not applied yet.
-    fn withdraw_rolled_back(&mut self, source: &str) {
+    pub(crate) fn withdraw_rolled_back(&mut self, source: &str) {
         let (mut open, mut visited) = (vec![source.to_owned()], Vec::new());
         while let Some(name) = open.pop() {
             let next = self.next_environments(&name).into_iter().map(|it| it.0);

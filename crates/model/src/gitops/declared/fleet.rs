@@ -9,8 +9,10 @@ use serde::{Deserialize, Serialize};
 
 use super::{ENVIRONMENT, SourceSpec, Tenancy};
 use crate::id::{Digest, Revision};
-use crate::object::{Namespace, ObjectKey};
+use crate::object::{Health, Namespace, ObjectKey};
 use crate::quantity::Millis;
+use crate::reason::HoldReason;
+use crate::source::{Fault, Held, SourceRecord};
 use crate::spec::Spec;
 use crate::time::WallTime;
 
@@ -154,9 +156,52 @@ pub fn is_fleet(key: &ObjectKey, spec: &Spec) -> bool {
 }
 
 impl SourceSpec {
+    /// The cluster that runs it. A fleet of files runs in every cluster, and passes `cluster` on to
+    /// its instances.
+    pub fn own_cluster(&self) -> Option<&str> {
+        let has_files = self.each.as_ref().is_some_and(|it| it.files.is_some());
+        self.cluster.as_deref().filter(|_| !has_files)
+    }
+
     /// The namespace of all its objects, if it sets one that has no reference.
     pub fn target_namespace(&self) -> Option<Namespace> {
         self.namespace.as_ref()?.parse().ok()
+    }
+}
+
+impl SourceRecord {
+    /// How an instance fares with the revision `target`, which its fleet has assigned. `Suspended`
+    /// means that it does not run that revision, and that this is no failure.
+    pub fn instance_health(
+        &self,
+        target: Option<&Revision>,
+        has_new_selection: impl FnOnce() -> bool,
+        now: WallTime,
+    ) -> Health {
+        if self.suspension(None, now).is_some() {
+            return Health::Suspended;
+        }
+        if self.pinned(now).is_some() {
+            // A pin that has rolled this release back is a verdict on it.
+            let waiting = self.outlook.waiting.as_deref();
+            return match waiting.filter(|it| Some(&it.revision) == target) {
+                Some(waiting) if waiting.restores.is_empty() => Health::Suspended,
+                Some(_) => Health::Degraded,
+                None => Health::Progressing,
+            };
+        }
+        let blocks =
+            |it: &Held| !it.reason.is_intentional() && it.reason != HoldReason::PruneConfirm;
+        let is_blocked =
+            self.errors.iter().any(Fault::is_blocking) || self.holds.iter().any(blocks);
+        if is_blocked && self.observed.as_ref().is_none_or(|it| Some(it) == target) {
+            return Health::Degraded;
+        }
+        // A variable of the fleet can change without a new revision.
+        if self.applied.as_ref() != target || has_new_selection() {
+            return Health::Progressing;
+        }
+        self.fate.map_or(Health::Progressing, |it| it.health)
     }
 }
 

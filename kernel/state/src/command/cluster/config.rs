@@ -5,7 +5,9 @@ use std::sync::Arc;
 use kelson_model::access::Role;
 use kelson_model::code::Code;
 use kelson_model::config::ConfigKind;
+use kelson_model::feature::Feature;
 use kelson_model::id::Index;
+use kelson_model::ownership::SELF_FIELD;
 use kelson_model::request::Refusal;
 
 use crate::access_scope::AccessScope;
@@ -67,7 +69,7 @@ impl ClientCommand for SetConfig {
 fn max_entries(kind: ConfigKind) -> usize {
     match kind {
         ConfigKind::LogSink => 16,
-        ConfigKind::Registry | ConfigKind::Prometheus => 32,
+        ConfigKind::Registry | ConfigKind::Prometheus | ConfigKind::Cluster => 32,
         ConfigKind::Receiver | ConfigKind::Git | ConfigKind::Webhook => 256,
     }
 }
@@ -94,7 +96,9 @@ pub(crate) fn set(
         content,
     } = command;
     let refuse = |message: String, hint: &str| Err(refusal(Code::ConfigRefused, message, hint));
-    let Some((kind, _)) = ConfigKind::split_key(key) else {
+    let entry = ConfigKind::split_key(key);
+    let entry = entry.filter(|it| it.0 != ConfigKind::Cluster || state.has(Feature::Clusters));
+    let Some((kind, name)) = entry else {
         return refuse(
             "invalid name".to_owned(),
             "use lowercase letters, digits and `-_.`",
@@ -116,6 +120,16 @@ pub(crate) fn set(
             message,
             "include only the certificates and hosts that it needs",
         );
+    }
+    let is_self = content
+        .as_ref()
+        .is_some_and(|it| it.fields.contains_key(SELF_FIELD));
+    let own = state
+        .own_cluster()
+        .filter(|_| kind == ConfigKind::Cluster && is_self);
+    if let Some(own) = own.filter(|it| *it != name) {
+        let message = format!("this cluster is already named \"{own}\"");
+        return refuse(message, "to rename it, delete that entry first");
     }
     let limit = max_entries(kind);
     if before.is_none() && state.config_of(kind).count() >= limit {

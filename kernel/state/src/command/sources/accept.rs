@@ -335,7 +335,8 @@ fn check_permissions(state: &State, command: &Accept, staged: &Staged) -> Result
     let Some(tenancy) = state.tenancy(source) else {
         return Err(stale(format!("the source {source} is no longer declared")));
     };
-    if let Some(why) = tenancy.orphan_denial() {
+    let denial = tenancy.orphan_denial();
+    if let Some(why) = denial.or_else(|| state.deployment_denial(source, &command.revision)) {
         return Err(stale(why));
     }
     for desired in &staged.objects {

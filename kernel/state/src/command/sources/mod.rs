@@ -17,7 +17,9 @@ pub(super) mod set_field;
 pub(super) mod set_namespace;
 pub(super) mod set_override;
 pub(super) mod stage;
+pub(super) mod update_ownership;
 
 pub use self::record_alerts::{AlertTransition, RecordAlerts};
 pub use self::record_notified::RecordNotified;
 pub(crate) use self::set_field::set_at;
+pub use self::update_ownership::{OwnershipStep, UpdateOwnership};

@@ -211,7 +211,9 @@ fn check_promotion(
         let message = format!("{source} has no preceding environment");
         return Err(refused(message, "set `after:`, or pin it"));
     };
-    let record = state.sources.get(&before);
+    let known = state.sources.get(&before);
+    let now = known.map_or(context.wall, |it| it.soak_time(context.wall));
+    let record = known.map(|it| it.as_deployed());
     let short = revision.short();
     let is_automatic = command.automatic.is_some();
     // A user promotes what the preceding environment runs now.
@@ -240,13 +242,13 @@ fn check_promotion(
     let is_healthy = is_automatic || record.healthy().is_some();
     // A rolled-back release never soaks, so health alone must do for one that a user asks for.
     let is_due = match due {
-        Some((_, due)) => due <= context.wall,
+        Some((_, due)) => due <= now,
         None => command.anyway && !is_automatic && soak.0 == 0,
     };
     if is_healthy && is_due {
         return Ok(());
     }
-    let is_crashing = versions.clock.is_some_and(|it| it.wall > context.wall);
+    let is_crashing = versions.clock.is_some_and(|it| it.wall > now);
     let message = match due.filter(|_| is_healthy) {
         Some(_) if is_crashing && soak.0 == 0 => {
             format!("tasks of {short} keep crashing in {before}")

@@ -1,14 +1,16 @@
 //! The errors and holds of a source, with all their fields set.
 
 use kelson_model::code::Code;
+use kelson_model::id::Index;
 use kelson_model::lifecycle::{Condition, Dependency, Hook, Ignored, Lifecycle};
 use kelson_model::object::{DriftPolicy, Health, PrunePolicy};
 use kelson_model::overrides::{Order, SetOverride};
+use kelson_model::ownership::{Deployment, Observation, Remote};
 use kelson_model::quantity::Millis;
 use kelson_model::reason::HoldReason;
 use kelson_model::request::{AskFetch, DeclareSource, RecordFate, RemoveObject};
 use kelson_model::source::{Fault, Held, Related, Replacement};
-use kelson_state::command::{Command, RecordNotified};
+use kelson_state::command::{Command, OwnershipStep, RecordNotified};
 
 use super::samples::digest;
 use crate::support::world::{desired, ns, revision, service};
@@ -107,5 +109,30 @@ pub(super) fn commands() -> Vec<Command> {
         Command::AskFetch(AskFetch { source }),
         Command::RecordNotified(RecordNotified { number: 3 }),
         crate::sources::alerts::transition("web", Some("Unavailable")),
+        crate::support::clusters::update(ownership_steps()),
     ]
+}
+
+fn ownership_steps() -> Vec<(String, OwnershipStep)> {
+    let deployment = Deployment {
+        applied: Some(revision(1)),
+        instance: Some((digest(), Health::Healthy)),
+        ..Deployment::default()
+    };
+    let found = Observation {
+        remote: Some(Remote {
+            cluster: "eu".to_owned(),
+            epoch: 2,
+            deployment,
+        }),
+        message: "it runs there".to_owned(),
+        is_blocked: true,
+        confirmation: Some(digest()),
+    };
+    let steps = [
+        OwnershipStep::Observe(Box::new(found)),
+        OwnershipStep::Claim(vec![("eu".to_owned(), Index(7))]),
+        OwnershipStep::Evict(2),
+    ];
+    steps.map(|it| ("Environment/prod".to_owned(), it)).to_vec()
 }

@@ -6,6 +6,7 @@ mod confirm;
 mod declared;
 mod fleets;
 mod overrides;
+mod ownership;
 mod record_drift;
 mod removal;
 pub(crate) mod renames;

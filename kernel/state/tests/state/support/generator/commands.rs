@@ -28,12 +28,12 @@ use kelson_state::command::{
     AcknowledgeCaRotation, AdmitMember, AgentBatch, AgentCommand, AlertTransition,
     BootstrapCluster, CallFramework, ChangeUpgrade, Command, CreateToken, DeclareAllLost,
     EndProbation, EnforceQuota, FailFramework, ForgetBlobs, GrantRole, HealTasks, IsolateWorkload,
-    LockOut, Preempt, ProcessAgentDeadlines, RecordAcme, RecordAgentDrift, RecordAlerts,
-    RecordAudit, RecordBlobs, RecordMember, RecordNodeHealth, RecordNotified, RecordProxy,
-    RecordRepository, RecordRouteStatuses, RecordShipping, RecordTaskAccess, RecordTaskMessages,
-    RecordUnknownTasks, RecordVolumes, RemoveMember, RevokeRole, RevokeToken, RotateCa, Scale,
-    SetClock, SetClusterVersion, SetConfig, SetNetworkFault, SetProvider, TaskMessageUpdate,
-    TaskTool, Unlock, UpgradeFramework, UseToken,
+    LockOut, OwnershipStep, Preempt, ProcessAgentDeadlines, RecordAcme, RecordAgentDrift,
+    RecordAlerts, RecordAudit, RecordBlobs, RecordMember, RecordNodeHealth, RecordNotified,
+    RecordProxy, RecordRepository, RecordRouteStatuses, RecordShipping, RecordTaskAccess,
+    RecordTaskMessages, RecordUnknownTasks, RecordVolumes, RemoveMember, RevokeRole, RevokeToken,
+    RotateCa, Scale, SetClock, SetClusterVersion, SetConfig, SetNetworkFault, SetProvider,
+    TaskMessageUpdate, TaskTool, Unlock, UpdateOwnership, UpgradeFramework, UseToken,
 };
 use kelson_state::object::Status;
 use kelson_state::record::{
@@ -310,6 +310,9 @@ object: None,
     };
     AskFetch 1 => AskFetch { source: SOURCE.to_owned() };
     RecordNotified 1 => RecordNotified { number: u64::from(it.second % 5) };
+    UpdateOwnership 1 => UpdateOwnership {
+        steps: vec![("Environment/prod".to_owned(), OwnershipStep::Observe(Box::default()))],
+    };
     RecordAlerts 2 => RecordAlerts {
         transitions: vec![AlertTransition {
             object: it.key(),
