@@ -218,6 +218,13 @@ impl Planner<'_> {
         }
         let rows = declared.map_or(self.live, |it| &it.rows);
         let pinned = record.pin(self.now).map(|(revision, _)| revision);
+        if record.is_remote() {
+            let message = format!("{name} does not run in this cluster, so all of it looks new");
+            warnings.push(warning(
+                message,
+                "plan against its own cluster, with --context",
+            ));
+        }
         let is_followed = pinned.is_some() && pinned == desired.revision.as_ref();
         if let Some(before) = rows
             .declaration(name)

@@ -5,8 +5,7 @@ use std::sync::Arc;
 
 use kelson_model::declared::source_name;
 use kelson_model::object::{Health, ObjectKey};
-use kelson_model::reason::HoldReason;
-use kelson_model::source::{Fault, Held, SourceRecord};
+use kelson_model::source::SourceRecord;
 use kelson_model::time::WallTime;
 use kelson_reconciler_core::fleet::{Fleet, Member, Standing, schedule};
 use kelson_reconciler_core::manifest::LoadedCommit;
@@ -122,6 +121,7 @@ impl Rollout {
         });
         let members = Vec::from_iter(valid.chain(invalid));
         let result = schedule(&fleet.steps, &members, now);
+        let unknown = self.unknown_instance().unwrap_or_default();
         for step in std::mem::take(&mut plan.steps) {
             let why = result.waiting.get(step.object.name.as_str());
             let Some(message) = why.filter(|_| is_update(&step)) else {
@@ -131,13 +131,23 @@ impl Rollout {
             plan.report.push(ReportLine {
                 object: step.object.clone(),
                 why: SkipReason::WaitsForOthers,
-                message: message.clone(),
+                message: format!("{message}{unknown}"),
             });
             plan.later.push(step);
         }
         plan.report.sort();
         plan.is_stuck |= result.is_stopped;
         result.wake
+    }
+
+    /// Describes an updated instance whose cluster has not reported it, as a clause to append.
+    fn unknown_instance(&self) -> Option<String> {
+        self.observations.values().find_map(|it| {
+            let record = it.record.as_ref().filter(|it| it.is_remote())?;
+            let is_unknown = record.remote().is_none() && !self.outdated.contains_key(&it.row.key);
+            let why = &record.ownership.as_ref()?.observation.message;
+            is_unknown.then(|| format!("; the state of {} is unknown: {why}", it.row.key.name))
+        })
     }
 
     fn standing(&self, key: &ObjectKey, fleet: &Fleet, step: usize) -> Standing {
@@ -155,9 +165,14 @@ impl Rollout {
             (Progress::Healthy, Some(soak)) => {
                 let record = observation.and_then(|it| it.record.as_ref());
                 let due = record.and_then(|record| {
-                    let (versions, applied) = (record.soak(), record.applied.as_ref());
-                    let due = versions.due(soak).find(|it| Some(it.0) == applied);
-                    due.map(|it| it.1)
+                    let deployed = record.as_deployed();
+                    let (versions, applied) = (deployed.soak(), deployed.applied.as_ref());
+                    let (_, due) = versions.due(soak).find(|it| Some(it.0) == applied)?;
+                    // Only another cluster's own report completes a soak there.
+                    match record.remote() {
+                        Some(it) => (due <= it.deployment.soaked_until).then_some(WallTime(0)),
+                        None => Some(due),
+                    }
                 });
                 due.map_or(Standing::Updating, Standing::Healthy)
             }
@@ -165,31 +180,20 @@ impl Rollout {
     }
 }
 
+/// An instance in another cluster is updating until that reports the same content, so a step waits
+/// for a cluster that does not answer.
 fn progress(row: &InstanceRow, record: &SourceRecord, mirror: &Mirror, now: WallTime) -> Progress {
-    let target = row.instance.revision.as_ref();
-    if record.suspension(None, now).is_some() {
-        return Progress::Exempt;
-    }
-    if record.pinned(now).is_some() {
-        // A pin that has rolled this release back is a verdict on it.
-        let waiting = record.outlook.waiting.as_deref();
-        return match waiting.filter(|it| Some(&it.revision) == target) {
-            Some(waiting) if waiting.restores.is_empty() => Progress::Exempt,
-            Some(_) => Progress::Failed,
-            None => Progress::Updating,
-        };
-    }
-    let blocks = |it: &Held| !it.reason.is_intentional() && it.reason != HoldReason::PruneConfirm;
-    let is_blocked =
-        record.errors.iter().any(Fault::is_blocking) || record.holds.iter().any(blocks);
-    if is_blocked && record.observed.as_ref().is_none_or(|it| Some(it) == target) {
-        return Progress::Failed;
-    }
-    // A variable of the fleet can change without a new revision.
-    if record.applied.as_ref() != target || mirror.has_new_selection(record) {
-        return Progress::Updating;
-    }
-    match record.fate.map_or(Health::Progressing, |it| it.health) {
+    let health = if record.is_remote() {
+        let reported = record
+            .remote()
+            .and_then(|it| it.deployment.instance.as_ref());
+        let reported = reported.filter(|it| Some(&it.0) == row.instance.content.as_ref());
+        reported.map_or(Health::Progressing, |it| it.1)
+    } else {
+        let target = row.instance.revision.as_ref();
+        record.instance_health(target, || mirror.has_new_selection(record), now)
+    };
+    match health {
         Health::Healthy => Progress::Healthy,
         Health::Degraded => Progress::Failed,
         Health::Suspended => Progress::Exempt,

@@ -10,7 +10,7 @@ use kelson_model::id::{Digest, Revision};
 use kelson_model::object::{ObjectKey, Origin, PrunePolicy, is_valid_name};
 use kelson_model::route::RouteSpec;
 use kelson_model::source::Fault;
-use kelson_reconciler_core::fleet::{Fleet, Pattern};
+use kelson_reconciler_core::fleet::{Fleet, Pattern, set_cluster};
 use kelson_reconciler_core::manifest::{
     InstanceFile, Kinds, LoadedCommit, LoadedObject, Objects, is_within,
 };
@@ -237,6 +237,9 @@ impl InstanceLoader {
         }
         let is_complete = loaded.faults.is_empty() && loaded.waiting.is_empty();
         object.labels = file.labels;
+        if let Some(cluster) = &file.cluster {
+            set_cluster(&mut object, cluster);
+        }
         if !is_complete || is_guarded(&loaded, kinds) {
             object.lifecycle.prune = PrunePolicy::Confirm;
         }

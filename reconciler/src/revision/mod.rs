@@ -2,6 +2,7 @@
 
 pub(crate) mod authors;
 pub(crate) mod blame;
+pub(crate) mod earlier_clusters;
 pub(crate) mod hold;
 pub(crate) mod revision_health;
 pub(crate) mod store;

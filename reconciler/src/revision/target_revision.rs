@@ -303,11 +303,16 @@ impl TargetSelector {
     ) -> Option<SetOverride> {
         self.skipped_promotion = None;
         let before = spec.preceding_environment(&record.name)?;
-        let (upstream, soak) = (mirror.source(&before)?, spec.soak.unwrap_or(Millis(0)));
+        let (known, soak) = (mirror.source(&before)?, spec.soak.unwrap_or(Millis(0)));
+        let (upstream, soaked_until) = (known.as_deployed(), known.soak_time(now));
         let (newest, versions) = (upstream.applied.as_ref()?, upstream.soak());
-        let (complete, soaking): (Vec<_>, Vec<_>) =
-            versions.due(soak).partition(|(_, due)| *due <= now);
-        soaking.iter().for_each(|(_, due)| self.wake_at(*due));
+        let (complete, soaking): (Vec<_>, Vec<_>) = versions
+            .due(soak)
+            .partition(|(_, due)| *due <= soaked_until);
+        // Another cluster's report changes the rows when it completes a soak.
+        if !known.is_remote() {
+            soaking.iter().for_each(|(_, due)| self.wake_at(*due));
+        }
         let last = record.active_overrides(now).find_map(|it| match &it.order {
             Order::Promote(last) => Some((last, it.at)),
             Order::Suspend(_) | Order::Pin(_) | Order::Approve(_) => None,

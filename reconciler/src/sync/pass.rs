@@ -5,6 +5,7 @@ mod baseline;
 mod drift_correction;
 mod fleet;
 mod outlook;
+mod ownership;
 mod reporting;
 mod rollback;
 
@@ -15,6 +16,7 @@ use kelson_model::declared::{ForcePush, Instance};
 use kelson_model::id::{Digest, Revision};
 use kelson_model::object::Sync;
 use kelson_model::outlook::Outlook;
+use kelson_model::ownership::EarlierClusters;
 use kelson_model::reason::HoldReason;
 use kelson_model::request::Request;
 use kelson_model::source::{Fault, Held, SourceRecord};
@@ -42,6 +44,7 @@ use crate::load::pool::LoaderPool;
 use crate::observed::mirror::Mirror;
 use crate::planning::{Lineage, PlanInputs, plan_revision};
 use crate::revision::authors::Authors;
+use crate::revision::earlier_clusters::Declared;
 use crate::revision::hold;
 use crate::revision::revision_health::{BranchView, HealthReporter, Progress};
 use crate::revision::store::RevisionStore;
@@ -99,6 +102,8 @@ pub(crate) struct Reconciler {
     kept: Option<Revision>,
     /// The last revision that rewrote history, and its warning.
     rewritten: Option<(Revision, Fault)>,
+    /// The history of the Environment's `cluster`, as of one declaration.
+    earlier: Option<(Declared, EarlierClusters)>,
 }
 
 impl Reconciler {
@@ -149,6 +154,7 @@ impl Reconciler {
             has_restored_blobs: false,
             kept: None,
             rewritten: None,
+            earlier: None,
         }
     }
 
@@ -313,6 +319,9 @@ impl Reconciler {
         self.reporter.branch = self.selector.shown_label(record);
         self.tip = (self.selector.tip(tip_state)).filter(|_| self.selector.is_fetched());
         self.selection = (self.selection.take()).or_else(|| self.mirror.selection(&record.name));
+        if self.defer_to_cluster(record, &spec, now).await? {
+            return Ok(());
+        }
         if is_known
             && let Some(due) = self.due_promotion(record, &spec, now).await?
             && self

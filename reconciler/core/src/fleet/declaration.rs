@@ -192,6 +192,9 @@ impl Fleet {
             // Its commits are not the fleet's, so nothing else would report them.
             spec.extend(copied("notify").map(|it| ("notify".to_owned(), it)));
         }
+        // A fleet of branches runs only in its own cluster.
+        let cluster = copied("cluster").filter(|_| instance.branch().is_none());
+        spec.extend(cluster.map(|it| ("cluster".to_owned(), it)));
         let own = [
             ("namespace", json!(namespace)),
             ("approve", json!("auto")),
@@ -226,4 +229,14 @@ pub fn assigned(object: &DesiredObject, revision: &Revision, rollback: bool) -> 
         spec,
         ..object.clone()
     }
+}
+
+/// Assigns an instance's Environment to the cluster that its file names.
+pub fn set_cluster(object: &mut DesiredObject, cluster: &str) {
+    let mut spec = object.spec.value();
+    if let Some(fields) = spec.as_object_mut() {
+        fields.insert("cluster".to_owned(), json!(cluster));
+    }
+    object.spec = Spec::from(spec);
+    object.written = Some(object.spec.digest());
 }

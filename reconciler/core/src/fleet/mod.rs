@@ -14,7 +14,7 @@ mod pull_requests;
 mod steps;
 
 pub use branches::{Branch, BranchSelection, select_branches};
-pub use declaration::{Fleet, assigned};
+pub use declaration::{Fleet, assigned, set_cluster};
 pub use idle::scale_to_zero;
 pub use pattern::Pattern;
 pub use pull_requests::{

@@ -21,6 +21,7 @@ mod yaml;
 pub use builtin::agent_pool::check_pools;
 pub use builtin::backup::check_backups;
 pub use builtin::cluster::check_clusters;
+pub use builtin::cluster_history::{instance_cluster, written_cluster};
 pub use builtin::framework::{FRAMEWORK, check_frameworks, framework_schema};
 pub use builtin::git::{FieldViolation, Selector, check_git, is_credential_name};
 pub use builtin::git_url::Location;

@@ -69,7 +69,8 @@ impl Reconciler {
         let spec = self.mirror.declaration(&record.name);
         let before = spec.preceding_environment(&record.name);
         if let Some(before) = &before
-            && let Some(next) = self.mirror.source(before).and_then(|it| it.applied.clone())
+            && let Some(next) =
+                (self.mirror.source(before)).and_then(|it| it.as_deployed().applied.clone())
             && record.promoted(now) != Some(&next)
             && self.is_promoted_content(&next, record, now).await?
         {

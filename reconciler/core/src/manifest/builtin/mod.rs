@@ -3,6 +3,7 @@
 pub(crate) mod agent_pool;
 pub(crate) mod backup;
 pub(crate) mod cluster;
+pub(crate) mod cluster_history;
 mod fleet;
 pub(crate) mod framework;
 pub(crate) mod git;

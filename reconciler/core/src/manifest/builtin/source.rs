@@ -92,7 +92,8 @@ pub(crate) fn environment_schema() -> Value {
     let mut own = json!({
         "overlay": name("Overlay to deploy."),
         "source": name("Source in this namespace that provides the repository. Default: the declaring repository."),
-        "after": name("Environment in this namespace where a revision must be healthy first. If omitted, tracks the latest revision."),
+        "cluster": name("The only cluster that deploys it, as named by `kelson config set cluster`. With `each.files`: the default of the instances. Default: every cluster that declares it."),
+        "after": name("Environment in this namespace, in any cluster, where a revision must be healthy first. If omitted, tracks the latest revision."),
         "soak": {
             "description": "How long the revision must stay healthy there.",
             "type": "string", "format": "duration",

@@ -20,6 +20,7 @@ static SCHEMA: LazyLock<Result<Schema, String>> = LazyLock::new(|| {
         "properties": {
             "vars": vars_schema("Overrides variables of the Environment and of the overlay."),
             "labels": labels_schema("Labels by which `steps` selects the instance."),
+            "cluster": {"description": "Overrides the Environment's `cluster`.", "type": "string", "format": "name"},
         },
     }))
 });
@@ -49,6 +50,8 @@ pub(crate) fn labels_schema(description: &str) -> Value {
 pub struct InstanceFile {
     /// The labels by which steps select the instance.
     pub labels: BTreeMap<String, String>,
+    /// The cluster that deploys the instance, if it is not the fleet's.
+    pub cluster: Option<String>,
     pub(super) vars: Vec<Entry>,
     path: String,
     text: Arc<str>,
@@ -70,6 +73,7 @@ impl InstanceFile {
         let mut errors = read.errors;
         let mut file = Self {
             labels: BTreeMap::new(),
+            cluster: None,
             vars: Vec::new(),
             path: path.to_owned(),
             text: Arc::from(&*text),
@@ -92,6 +96,8 @@ impl InstanceFile {
                 errors.extend(checked.span_errors);
                 let labels = checked.value.get("labels").cloned().unwrap_or_default();
                 file.labels = serde_json::from_value(labels).unwrap_or_default();
+                let cluster = checked.value.get("cluster").and_then(Value::as_str);
+                file.cluster = cluster.map(str::to_owned);
                 let vars = document.at("/vars").and_then(Node::as_mapping);
                 file.vars = vars.unwrap_or_default().to_vec();
             }
