@@ -96,6 +96,11 @@ impl Common {
     pub(crate) fn context_name(&self) -> Option<&str> {
         self.context.as_deref().filter(|name| !name.is_empty())
     }
+
+    /// Whether that is a comma-separated list, which only `status` accepts.
+    pub(crate) fn has_several_contexts(&self) -> bool {
+        self.context_name().is_some_and(|it| it.contains(','))
+    }
 }
 
 /// What to do.
@@ -197,6 +202,9 @@ pub(crate) enum CliCommand {
     ///
     /// For each source, it shows the revision, errors and holds. A completed workload shows `done`
     /// in place of its tasks, and a kind without a count shows its healthy tasks.
+    ///
+    /// With `--context eu,us`, it prints one table for those clusters, and exits with 3 if one does
+    /// not answer. `-o json` then has `items`, each with `context`, `status` and `error`.
     Status(commands::inspect::status::Status),
     /// Print an object, or list the objects of a kind
     ///

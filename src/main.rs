@@ -87,7 +87,8 @@ fn context_for(verb: &CliCommand, mut common: Common, matches: &ArgMatches) -> R
             | CliCommand::Login(_)
     );
     let is_named_login = matches!(verb, CliCommand::Login(_)) && common.context_name().is_some();
-    if is_named_login || matches!(verb, CliCommand::Context(_)) {
+    let is_combined = matches!(verb, CliCommand::Status(_)) && common.has_several_contexts();
+    if is_named_login || is_combined || matches!(verb, CliCommand::Context(_)) {
         connect::contexts::keep_only_flags(&mut common, matches);
     } else if !is_independent {
         connect::contexts::apply(&mut common, matches)?;

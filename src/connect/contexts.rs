@@ -36,6 +36,17 @@ pub(crate) struct NamedContext {
     pub(crate) namespace: Option<String>,
 }
 
+impl NamedContext {
+    /// Sets the global options that have no value yet.
+    pub(crate) fn fill(self, common: &mut Common) {
+        common.addr = common.addr.take().filter(|it| !it.is_empty()).or(self.addr);
+        common.credentials = common.credentials.take().or(self.credentials);
+        if common.namespace.is_none() && !common.all_namespaces {
+            common.namespace = self.namespace;
+        }
+    }
+}
+
 fn directory() -> Result<PathBuf> {
     let file = default_file().context("contexts need HOME or XDG_CONFIG_HOME")?;
     Ok(file.with_file_name(""))
@@ -128,14 +139,6 @@ pub(crate) fn apply(common: &mut Common, matches: &ArgMatches) -> Result<()> {
         (None, Some(current)) if local_dev().is_none() => contexts.get(current)?.clone(),
         (None, _) => return Ok(()),
     };
-    common.addr = common
-        .addr
-        .take()
-        .filter(|it| !it.is_empty())
-        .or(saved.addr);
-    common.credentials = common.credentials.take().or(saved.credentials);
-    if common.namespace.is_none() && !common.all_namespaces {
-        common.namespace = saved.namespace;
-    }
+    saved.fill(common);
     Ok(())
 }

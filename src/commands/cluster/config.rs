@@ -33,7 +33,8 @@ Fields (* is encrypted):
               buffer, max-message, framing
   prometheus  url, namespaces, token*, username*, password*, ca.pem,
               client.pem*, headers*, aws-region, aws-access-key*,
-              aws-secret-key*, aws-session-token*";
+              aws-secret-key*, aws-session-token*
+  cluster     self=true, for this cluster; or url, token*, for another";
 
 #[derive(Debug, Args)]
 pub(crate) struct Config {
@@ -66,7 +67,7 @@ enum Command {
 
 #[derive(Debug, Args)]
 struct Entry {
-    /// One of receiver, git, webhook, registry, log-sink and prometheus
+    /// One of receiver, git, webhook, registry, log-sink, prometheus and cluster
     kind: ConfigKind,
     /// Name of the entry; for a registry, its host and optional port
     name: String,

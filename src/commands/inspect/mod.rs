@@ -13,6 +13,7 @@ pub(crate) mod probe;
 mod recommend;
 pub(crate) mod rollup;
 pub(crate) mod status;
+mod status_clusters;
 pub(crate) mod tasks;
 pub(crate) mod timeline;
 pub(crate) mod top;

@@ -42,6 +42,24 @@ pub(crate) struct Status {
     freshness: Freshness,
 }
 
+impl Status {
+    /// Whether a flag works with only one cluster.
+    pub(super) fn needs_one_cluster(&self) -> bool {
+        self.by.is_some() || self.watching.watch
+    }
+
+    pub(super) async fn client(&self, context: &Context) -> Result<Client> {
+        Ok(context.client().await?.with_stale(self.freshness.stale()))
+    }
+
+    /// Whether the names and the selector include an object.
+    pub(super) fn selects(&self, object: &ObjectStatus) -> bool {
+        let mut targets = self.objects.iter();
+        self.selecting.matches(&object.labels)
+            && (self.objects.is_empty() || targets.any(|it| it.matches(&object.kind, &object.name)))
+    }
+}
+
 /// A report that says whether it comes from a stale read.
 #[derive(serde::Serialize)]
 struct Marked<T> {
@@ -57,10 +75,10 @@ const MAX_ERRORS_SHOWN: usize = 20;
 const PENDING_EXPLAINED: usize = 3;
 
 pub(crate) async fn run(arguments: &Status, context: &Context) -> Result<Exit> {
-    let client = context
-        .client()
-        .await?
-        .with_stale(arguments.freshness.stale());
+    if context.common.has_several_contexts() {
+        return super::status_clusters::run(arguments, context).await;
+    }
+    let client = arguments.client(context).await?;
     let stale = arguments.freshness.stale().is_some();
     let limit = context.namespace_filter()?;
     let palette = context.palette();
@@ -299,7 +317,7 @@ fn render_instances(source: &SourceStatus, all: &[SourceStatus]) -> String {
     }
 }
 
-fn tasks_cell(object: &ObjectStatus) -> Cell {
+pub(super) fn tasks_cell(object: &ObjectStatus) -> Cell {
     // A framework's kind of that name has a rollout.
     let is_built_in = [
         kelson_model::route::ROUTE,
@@ -327,7 +345,7 @@ fn tasks_cell(object: &ObjectStatus) -> Cell {
     }
 }
 
-fn message_cell(object: &ObjectStatus) -> Cell {
+pub(super) fn message_cell(object: &ObjectStatus) -> Cell {
     let orphan = object.is_orphan.then_some("orphan");
     let parts: Vec<&str> = [orphan, object.reason.as_deref(), object.message.as_deref()]
         .into_iter()
@@ -346,6 +364,12 @@ fn message_cell(object: &ObjectStatus) -> Cell {
 
 /// Renders a source: its branch, its applied revision, and why that is not the newest.
 pub(crate) fn render_source(source: &SourceStatus, palette: Palette) -> String {
+    let cluster = source.cluster.as_ref().filter(|_| source.held.is_none());
+    let cluster = cluster.filter(|it| !it.message.is_empty());
+    let cluster = cluster.map_or_else(String::new, |it| format!("{}\n", sanitize(&it.message)));
+    if source.is_remote() && source.held.is_none() {
+        return cluster;
+    }
     let applied = source.applied.as_deref();
     let by = |author: &Option<String>| {
         let author = author.as_deref().filter(|author| !author.is_empty());
@@ -407,6 +431,7 @@ pub(crate) fn render_source(source: &SourceStatus, palette: Palette) -> String {
             text.push_str(&format!("  release it with: {}\n", sanitize(confirm)));
         }
     }
+    text.push_str(&cluster);
     text.push_str(&render_waiting(source, palette));
     let is_warned_of = |next: &str| source.errors.iter().any(|it| it.message == next);
     if let Some(next) = source.next_promotion.as_deref()

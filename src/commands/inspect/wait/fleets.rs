@@ -7,6 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use kelson_model::declared::source_key;
+use kelson_model::ownership::ClusterRole;
 use kelson_model::reason::KeptReason;
 use kelson_model::report::{InstanceStatus, SourceStatus, StatusReport};
 use kelson_model::source::Fault;
@@ -168,6 +169,10 @@ impl Fleets {
             let instance = source.instance.as_ref().filter(|it| it.fleet == fleet)?;
             let counts = (has_previews || instance.branch.is_none())
                 && source.overrides.is_empty()
+                && source
+                    .cluster
+                    .as_ref()
+                    .is_none_or(|it| it.role != ClusterRole::Elsewhere)
                 && self.delay(source, condition).is_none();
             let revision = instance.revision.as_deref().filter(|_| counts)?;
             let (name, short) = (&source.name, short_revision(revision));

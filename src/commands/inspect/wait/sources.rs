@@ -94,6 +94,8 @@ impl SourceSelector<'_> {
                 ..*condition
             };
             let why = source.held.as_ref().map(|it| it.message.clone());
+            let cluster = source.cluster.as_ref().map(|it| it.message.clone());
+            let why = why.or(cluster.filter(|it| !it.is_empty()));
             let why = why.or_else(|| source.overrides.last().map(ToString::to_string));
             // Later steps, such as a promotion, depend on the source health that the kernel has
             // recorded.
@@ -213,7 +215,7 @@ impl SourceSelector<'_> {
                 .any(|it| matches!(it.order, Order::Promote(_)));
             // Its fleet stands for an instance.
             let is_own = source.instance.is_none() && Some(&source.branch) == branch;
-            is_own && self.is_local(source) && !is_promoted
+            is_own && self.is_local(source) && !is_promoted && !source.is_remote()
         };
         let is_chosen =
             |it: &&SourceStatus| name.map_or_else(|| tracks_branch(it), |name| it.name == *name);

@@ -499,6 +499,12 @@ fn object_verdict(object: &ObjectStatus, what: Wanted, is_framework_loading: boo
         // A suspended workload with a complete rollout is in its desired state.
         Wanted::Healthy => match object.rollout.map(|rollout| rollout.state) {
             Some(RolloutState::Complete) if object.health == Health::Suspended => true,
+            // So is an Environment that another cluster deploys.
+            None if object.health == Health::Suspended
+                && object.reason.as_deref() == Some(HoldReason::OtherCluster.word()) =>
+            {
+                true
+            }
             _ => object.gating_health() == Health::Healthy,
         },
         Wanted::Synced => object.sync == Sync::Synced,

@@ -3,6 +3,7 @@ import { Empty } from "@/components/Empty";
 import { Loaded } from "@/components/Loaded";
 import { Page } from "@/components/Page";
 import { ScrollArea } from "@/components/ScrollArea";
+import { Clusters } from "./Clusters";
 import { Stage } from "./Stage";
 import { previousOf, type Source, useSources } from "./useSources";
 import "./gitops.css";
@@ -59,6 +60,7 @@ export function EnvironmentsPage() {
       title="Environments"
       subtitle="A revision is promoted once it has stayed healthy in the previous stage"
     >
+      <Clusters />
       <Loaded query={useSources()}>
         {({ items }) => (
           <Pipelines

@@ -33,7 +33,8 @@ function Soak({ due, total }: { due: string; total: number }) {
 /** One environment of a pipeline. */
 export function Stage({ source, previous }: { source: Source; previous?: Source }) {
   const { status, settings, objects, promotion } = source;
-  const { name, applied, nextPromotion } = status;
+  const { name, applied, nextPromotion, cluster } = status;
+  const isElsewhere = cluster?.role === "elsewhere";
   const waiting = waitingRevision(status);
   const isPending = previous && nextPromotion;
   // A pinned environment runs an older revision, which is not next.
@@ -55,12 +56,18 @@ export function Stage({ source, previous }: { source: Source; previous?: Source 
               applied ? <Revision key="applied" source={name} revision={applied} /> : "None",
             ],
             ["Waiting", waiting && <Revision key="waiting" source={name} revision={waiting} />],
+            ["Cluster", cluster?.name],
             ["Author", status.appliedBy],
             ["Tracks", settings?.after?.replace("Environment/", "") ?? status.branch],
             ["Gates", settings && (gates.filter(Boolean).join(", ") || "None")],
             ["Objects", count(objects)],
           ]}
         />
+        {cluster?.message && holds.length === 0 && (
+          <p className="muted">
+            <Message text={cluster.message} />
+          </p>
+        )}
         {isPending && (
           <div className="stage-next stack tight">
             <div className="row">
@@ -83,9 +90,11 @@ export function Stage({ source, previous }: { source: Source; previous?: Source 
         )}
         <Diagnostics title="Errors" tone="bad" items={status.errors} />
         <Holds status={{ ...status, holds }} />
-        <div className="row">
-          <SourceActions source={source} previous={previous} small />
-        </div>
+        {!isElsewhere && (
+          <div className="row">
+            <SourceActions source={source} previous={previous} small />
+          </div>
+        )}
       </div>
     </Card>
   );
