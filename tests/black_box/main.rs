@@ -19,6 +19,7 @@ mod catalog;
 mod certificates;
 mod cluster;
 mod cluster_config;
+mod clusters;
 mod command_line;
 mod compose_to_production;
 mod containers;
