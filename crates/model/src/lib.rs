@@ -23,8 +23,8 @@ pub use api::{
     usage, view,
 };
 pub use gitops::{
-    alert, declared, drift, history, outlook, overrides, ownership, prune_guard, reason, rollback,
-    soak, source,
+    alert, cluster_move, declared, drift, history, outlook, overrides, ownership, prune_guard,
+    reason, rollback, soak, source,
 };
 pub use network::{
     address_range, discovery, endpoints, host_claims, load, policy, policy_check, roles, route,

@@ -23,6 +23,7 @@ mod claims;
 mod clock;
 mod config;
 mod default_readiness;
+mod departures;
 mod drift_size_limits;
 mod ephemeral_agents;
 mod features;

@@ -1,6 +1,7 @@
 //! Sources, revision history, overrides, the prune guard and drift.
 
 pub mod alert;
+pub mod cluster_move;
 pub mod declared;
 pub mod drift;
 pub mod history;

@@ -3,6 +3,7 @@
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+use crate::cluster_move::Preflight;
 use crate::id::{Digest, Index, Revision};
 use crate::object::ObjectKey;
 use crate::ownership::EarlierClusters;
@@ -23,6 +24,9 @@ pub struct Outlook {
     /// While this cluster claims the Environment: where its history has assigned it.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub earlier_clusters: Option<EarlierClusters>,
+    /// While the Environment moves here: whether its revision could be applied.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub preflight: Option<Preflight>,
 }
 
 impl Outlook {

@@ -8,9 +8,13 @@ use std::borrow::Cow;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::id::{Digest, Index, Revision};
+use crate::cluster_move::{
+    Arrival, Departure, DeparturePhase, IngressNode, Inventory, MoveFailure,
+};
+use crate::id::{Digest, Index, Revision, VolumeId};
 use crate::object::Health;
 use crate::outlook::RolledBack;
+use crate::reason::HoldReason;
 use crate::soak::Soak;
 use crate::source::{Held, RevisionHealth, SourceRecord};
 use crate::time::WallTime;
@@ -31,7 +35,7 @@ pub enum ClusterRole {
     Claiming,
     /// It names this cluster, and runs here.
     Owner,
-    /// It runs here, but does not name this cluster. No new revision is applied.
+    /// It runs here, but names another cluster, to which it moves as soon as it can.
     Leaving,
 }
 
@@ -56,6 +60,34 @@ pub struct Ownership {
     pub candidates: Vec<String>,
     /// What the leader has last found.
     pub observation: Observation,
+    /// Its move to another cluster. A released one stays until this cluster gets it back.
+    pub departure: Option<Departure>,
+    /// Its move to this cluster.
+    pub arrival: Option<Arrival>,
+    /// Why its last move has failed.
+    pub failure: Option<MoveFailure>,
+    /// The revision that it has arrived with, until that is healthy or replaced. It has run before,
+    /// so it needs no approval and no window.
+    pub landed: Option<Revision>,
+    /// The volumes that it has arrived with, until it is healthy.
+    pub carried: Vec<VolumeId>,
+    /// Set while objects remain after a move: the ingress nodes of its owner, once that is known.
+    pub forward_to: Option<Vec<IngressNode>>,
+}
+
+/// What a user can confirm about an Environment's ownership.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Confirmation {
+    /// Starting it without an answer from a cluster that may run it.
+    Takeover,
+    /// Starting it although another cluster runs it.
+    SecondCopy,
+    /// Stopping it, because it also runs in the cluster that it names.
+    Evict,
+    /// Moving it, although its completed Jobs run again.
+    Rerun,
+    /// Removing the Routes that it has left behind.
+    EndForwarding,
 }
 
 /// The leader's findings about an Environment.
@@ -68,7 +100,7 @@ pub struct Observation {
     pub message: String,
     /// Whether that needs a user's attention.
     pub is_blocked: bool,
-    /// What a user can confirm to continue without the other cluster.
+    /// What a user can confirm to continue; see [`Ownership::digest`].
     pub confirmation: Option<Digest>,
 }
 
@@ -82,13 +114,15 @@ pub struct Remote {
     pub epoch: u64,
     /// What runs there.
     pub deployment: Deployment,
+    /// Its ingress nodes, if Routes are forwarded to them.
+    pub ingresses: Vec<IngressNode>,
 }
 
 /// What an Environment runs in one cluster.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct Deployment {
-    /// The applied revision.
+    /// The applied revision, or the one that it has just arrived with.
     pub applied: Option<Revision>,
     /// Its health, once it is known.
     pub fate: Option<RevisionHealth>,
@@ -126,6 +160,8 @@ pub struct ClusterReport {
     pub index: Index,
     /// The Environments in which it has a part, in the order of their names.
     pub environments: Vec<EnvironmentReport>,
+    /// Its ingress nodes.
+    pub ingresses: Vec<IngressNode>,
 }
 
 impl ClusterReport {
@@ -151,6 +187,20 @@ pub struct EnvironmentReport {
     pub epoch: u64,
     /// What runs there.
     pub deployment: Deployment,
+    /// See [`Observation::message`].
+    pub message: String,
+    /// See [`Observation::is_blocked`].
+    pub is_blocked: bool,
+    /// Its move from there.
+    pub departure: Option<Departure>,
+    /// While that is offered: what it needs.
+    pub inventory: Option<Inventory>,
+    /// Its move to there.
+    pub arrival: Option<Arrival>,
+    /// The revision that the cluster could start now, once it has the volumes.
+    pub ready_for: Option<Revision>,
+    /// Why the cluster has last given up a move.
+    pub failure: Option<String>,
 }
 
 /// Where an Environment runs, in a status report.
@@ -208,23 +258,65 @@ impl Deployment {
 }
 
 impl Ownership {
-    /// The hold that shows a blocked Environment at `revision`.
+    /// Whether it has stopped its tasks in order to move, so that none may start.
+    pub fn is_stopped(&self) -> bool {
+        let departure = self.departure.as_ref();
+        departure.is_some_and(|it| it.phase == DeparturePhase::Stopping)
+    }
+
+    /// Identifies a confirmation, which lasts no longer than the role.
+    pub fn digest(&self, what: Confirmation) -> Digest {
+        let word = match what {
+            Confirmation::Takeover => "takeover",
+            Confirmation::SecondCopy => "copy",
+            Confirmation::Evict => "evict",
+            Confirmation::Rerun => "rerun",
+            Confirmation::EndForwarding => "forwarding",
+        };
+        Digest::of(format!("{word} {}", self.since).as_bytes())
+    }
+
+    /// The hold of an Environment that is blocked or forwarded, at `revision`.
     pub fn hold(&self, source: &str, revision: Option<&Revision>) -> Option<Held> {
-        let found = Some(&self.observation).filter(|it| it.is_blocked)?;
-        let reason = crate::reason::HoldReason::OtherCluster;
-        let confirmable = revision.zip(found.confirmation.as_ref());
-        let confirm = |it: &Revision| format!("kelson confirm {it} --source {source}");
+        let found = &self.observation;
+        let (reason, message, digest) = if found.is_blocked {
+            let (message, digest) = (found.message.as_str(), found.confirmation.clone());
+            (HoldReason::OtherCluster, message, digest)
+        } else if self.forward_to.is_some() && self.role == ClusterRole::Elsewhere {
+            let message = "it has moved, and this cluster forwards its Routes; once DNS has \
+                changed, confirm to remove the objects that remain here";
+            let digest = self.digest(Confirmation::EndForwarding);
+            (HoldReason::Forwarding, message, Some(digest))
+        } else {
+            return None;
+        };
+        let confirmable = revision.zip(digest);
+        let confirm =
+            |it: &Revision| format!("kelson confirm {it} --source {source} --hold {reason}");
         Some(Held {
+            message: message.to_owned(),
+            confirm: confirmable.as_ref().map(|it| confirm(it.0)),
+            digest: confirmable.map(|it| it.1),
             reason,
-            message: found.message.clone(),
-            confirm: confirmable.map(|it| confirm(it.0)),
-            digest: confirmable.map(|it| it.1.clone()),
             ..Held::default()
         })
     }
 }
 
 impl SourceRecord {
+    /// Whether a user has confirmed something since this cluster got its role.
+    pub fn is_confirmed(&self, what: Confirmation) -> bool {
+        let digest = self.ownership.as_ref().map(|it| it.digest(what));
+        self.released
+            .iter()
+            .any(|it| Some(&it.digest) == digest.as_ref())
+    }
+
+    /// The revision that it has arrived with from another cluster, while that is being started.
+    pub fn landed(&self) -> Option<&Revision> {
+        self.ownership.as_ref()?.landed.as_ref()
+    }
+
     /// Whether it is an Environment that this cluster must not deploy.
     pub fn is_remote(&self) -> bool {
         self.ownership

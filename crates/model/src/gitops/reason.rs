@@ -113,6 +113,8 @@ words! {
         SourcePinned,
         /// The Environment names another cluster than the one that runs it, or may run there.
         OtherCluster,
+        /// The Environment has moved, and its Routes are forwarded until a user ends that.
+        Forwarding,
     }
 }
 
@@ -181,6 +183,7 @@ impl HoldReason {
                 | Self::Promotion
                 | Self::Finishing
                 | Self::SourcePinned
+                | Self::Forwarding
         )
     }
 }

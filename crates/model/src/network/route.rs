@@ -5,6 +5,7 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
+use crate::cluster_move::IngressNode;
 use crate::discovery::ScopedName;
 use crate::id::Digest;
 use crate::object::Namespace;
@@ -40,6 +41,9 @@ pub struct RouteSpec {
     /// The AgentPool whose ingress nodes serve it; absent: all ingress nodes.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub ingress_pool: Option<String>,
+    /// The ingress nodes of another cluster, which replace all backends. No manifest can set it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub moved_to: Option<Vec<IngressNode>>,
 }
 
 /// Maps matching requests to one service, to several by weight, or to a redirect.
@@ -342,7 +346,37 @@ impl RouteSpec {
     /// Whether it is the result of [`Self::withheld`].
     pub fn is_withheld(&self) -> bool {
         let has_action = |it: &Rule| it.redirect.is_some() || it.targets().next().is_some();
-        self.tcp.is_empty() && !self.rules.iter().any(has_action)
+        self.tcp.is_empty() && self.moved_to.is_none() && !self.rules.iter().any(has_action)
+    }
+
+    /// The Route that passes its traffic on to another cluster's ingress, which applies its
+    /// actions. That cannot see the clients' addresses, so their ranges are still checked here.
+    pub fn forwarded(&self, nodes: &[IngressNode]) -> Self {
+        let ranges = |it: &Access| Access {
+            inherit: it.inherit,
+            source_ranges: it.source_ranges.clone(),
+            deny_source_ranges: it.deny_source_ranges.clone(),
+            ..Access::default()
+        };
+        let mut spec = self.withheld();
+        for (rule, original) in spec.rules.iter_mut().zip(&self.rules) {
+            (rule.access, rule.timeout) = (original.access.as_ref().map(ranges), original.timeout);
+        }
+        let listeners = self.tcp.iter().map(|it| TcpRule {
+            listen: it.listen,
+            ..TcpRule::default()
+        });
+        let pool = self.ingress_pool.as_ref();
+        let nodes = nodes
+            .iter()
+            .filter(|it| pool.is_none_or(|pool| it.pools.contains(pool)));
+        Self {
+            tls: None,
+            tcp: listeners.collect(),
+            access: self.access.as_deref().map(ranges).map(Box::new),
+            moved_to: Some(nodes.cloned().collect()),
+            ..spec
+        }
     }
 }
 

@@ -1,10 +1,19 @@
 //! Decides what this cluster does about the Environments that name a cluster.
 //!
 //! `publish.rs` builds the report that other clusters read, and `plan.rs` derives the next steps
-//! from theirs. `lifecycle/ownership.rs` checks each step again when it is applied.
+//! from theirs: those of an owner in `departing.rs`, and of the named cluster in `arriving.rs`.
+//! `lifecycle/` checks each step again when it is applied.
 
+mod arriving;
+mod departing;
+mod environment;
+mod fit;
 mod plan;
 mod publish;
 
-pub use self::plan::{Reading, Readings, is_urgent, next_steps, placed_environments};
+pub use self::arriving::departure_of;
+pub use self::departing::{ready_revision, target_of};
+pub use self::environment::{Reading, Readings};
+pub use self::fit::{Fit, fit, inventory};
+pub use self::plan::{next_steps, placed_environments, read_interval};
 pub use self::publish::cluster_report;

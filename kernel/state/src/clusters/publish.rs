@@ -1,16 +1,23 @@
 //! Builds the report that other clusters read.
 
+use core::net::SocketAddr;
 use std::collections::{BTreeMap, BTreeSet};
 
+use kelson_model::cluster_move::{DeparturePhase, IngressNode};
 use kelson_model::declared::{self, ENVIRONMENT};
 use kelson_model::id::Revision;
 use kelson_model::outlook::RolledBack;
-use kelson_model::ownership::{ClusterReport, ClusterRole, Deployment, EnvironmentReport};
+use kelson_model::ownership::{
+    ClusterReport, ClusterRole, Deployment, EnvironmentReport, Ownership,
+};
 use kelson_model::route::ROUTE;
 use kelson_model::soak::SoakClock;
 use kelson_model::source::SourceRecord;
 use kelson_model::time::WallTime;
 
+use super::fit::inventory;
+use crate::endpoints::ip_of;
+use crate::record::Agent;
 use crate::state::State;
 
 /// Maximum number of revisions with a rolled-back release that are reported for an Environment.
@@ -30,20 +37,19 @@ pub fn cluster_report(state: &State, now: SoakClock) -> ClusterReport {
         }
         let record = state.sources.get(name);
         let is_deployed = deployed.contains(name) || record.is_some_and(|it| it.applied.is_some());
-        let (role, epoch) = match state.ownership(name) {
-            Some(it) => (it.role, it.epoch),
-            None if is_deployed => (ClusterRole::Owner, 1),
+        let mut report = match record.zip(state.ownership(name)) {
+            Some((record, ownership)) => describe(state, record, ownership),
+            None if is_deployed => EnvironmentReport {
+                name: name.to_owned(),
+                role: ClusterRole::Owner,
+                epoch: 1,
+                ..EnvironmentReport::default()
+            },
             None => continue,
         };
-        let owned = record.filter(|_| role.is_owner());
-        let report = EnvironmentReport {
-            name: name.to_owned(),
-            role,
-            epoch,
-            deployment: owned
-                .map(|it| deployment(state, it, now))
-                .unwrap_or_default(),
-        };
+        if let Some(record) = record.filter(|_| report.role.is_owner()) {
+            report.deployment = deployment(state, record, now);
+        }
         environments.insert(name, report);
     }
     ClusterReport {
@@ -51,7 +57,44 @@ pub fn cluster_report(state: &State, now: SoakClock) -> ClusterReport {
         name: state.own_cluster().map(str::to_owned),
         index: state.index,
         environments: environments.into_values().collect(),
+        ingresses: state
+            .ingress_agents()
+            .filter_map(|it| ingress_node(state, it))
+            .collect(),
     }
+}
+
+fn describe(state: &State, record: &SourceRecord, ownership: &Ownership) -> EnvironmentReport {
+    let (found, departure) = (&ownership.observation, ownership.departure.as_ref());
+    let is_offered = departure.is_some_and(|it| it.phase == DeparturePhase::Offered);
+    let preflight = record.outlook.preflight.as_ref();
+    let ready = preflight.filter(|it| it.obstacle.is_none() && !found.is_blocked);
+    EnvironmentReport {
+        name: record.name.clone(),
+        role: ownership.role,
+        epoch: ownership.epoch,
+        deployment: Deployment::default(),
+        message: found.message.clone(),
+        is_blocked: found.is_blocked,
+        departure: departure.cloned(),
+        inventory: is_offered.then(|| inventory(state, &record.name)),
+        arrival: ownership.arrival.clone(),
+        ready_for: ready.map(|it| it.revision.clone()),
+        failure: ownership.failure.as_ref().map(|it| it.message.clone()),
+    }
+}
+
+fn ingress_node(state: &State, agent: &Agent) -> Option<IngressNode> {
+    let proxy = agent.proxy.as_ref()?;
+    let parse = |listener: &Option<String>| listener.as_ref()?.parse::<SocketAddr>().ok();
+    let (http, https) = (parse(&proxy.ingress), parse(&proxy.ingress_tls));
+    let bound = http.or(https).map(|it| it.ip());
+    Some(IngressNode {
+        address: bound.filter(|it| !it.is_unspecified()).or(ip_of(agent))?,
+        http: http.map(|it| it.port()),
+        https: https.map(|it| it.port()),
+        pools: state.ingress_pools_of(agent).into_iter().collect(),
+    })
 }
 
 fn deployment(state: &State, record: &SourceRecord, now: SoakClock) -> Deployment {
@@ -65,7 +108,7 @@ fn deployment(state: &State, record: &SourceRecord, now: SoakClock) -> Deploymen
     // Cluster time stands still without a leader, while nothing observes the Environment.
     let observed = |it: SoakClock| it.wall.0.saturating_add(now.cluster.since(it.cluster).0);
     Deployment {
-        applied: record.applied.clone(),
+        applied: state.running_revision(&record.name).cloned(),
         fate: record.fate,
         instance,
         soaked_until: soak

@@ -1,5 +1,8 @@
-//! Encodings of the ownership of Environments.
+//! Encodings of the ownership of Environments, and of their moves.
 
+use kelson_model::cluster_move::{
+    Arrival, Departure, DeparturePhase, IngressNode, Link, LinkEnd, MoveFailure, Preflight,
+};
 use kelson_model::ownership::{
     ClusterRole, Deployment, EarlierClusters, Observation, Ownership, Remote,
 };
@@ -10,7 +13,13 @@ form!(Ownership {
     since,
     epoch,
     candidates,
-    observation
+    observation,
+    departure,
+    arrival,
+    failure,
+    landed,
+    carried,
+    forward_to,
 });
 form!(Observation {
     remote,
@@ -18,7 +27,7 @@ form!(Observation {
     is_blocked,
     confirmation
 });
-form!(Remote { cluster as Name, epoch, deployment });
+form!(Remote { cluster as Name, epoch, deployment, ingresses });
 form!(Deployment {
     applied,
     fate,
@@ -31,4 +40,27 @@ form!(EarlierClusters {
     names,
     was_everywhere,
     is_complete
+});
+
+numbers!(DeparturePhase, "phase of a move" {
+    0 = Offered, 1 = Copying, 2 = Stopping, 3 = Released,
+});
+form!(Departure { id, to as Name, phase, volumes, link, progress, revision, notes });
+form!(Arrival { id, from as Name, since, volumes, needs, link, is_prepared });
+form!(Link { attempt, ends });
+form!(LinkEnd {
+    address,
+    certificate
+});
+form!(MoveFailure { count, at, message });
+form!(Preflight {
+    revision,
+    obstacle,
+    is_failure
+});
+form!(IngressNode {
+    address,
+    http,
+    https,
+    pools
 });

@@ -91,7 +91,8 @@ form!(Outlook {
     committed,
     unchanged,
     selection,
-    earlier_clusters
+    earlier_clusters,
+    preflight
 });
 form!(WaitingRevision { revision, by as Name, restores });
 form!(HeldDeletion { hold, applied });

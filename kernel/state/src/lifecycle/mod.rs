@@ -1,5 +1,7 @@
 //! State transitions of tasks, objects and volumes that several commands share.
 
+pub(crate) mod arrival;
+pub(crate) mod departure;
 mod events;
 mod eviction;
 mod failures;

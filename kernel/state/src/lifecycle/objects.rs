@@ -250,6 +250,7 @@ fn remove_source(state: &mut State, context: &Context, declaring: &Object) {
     let name = declared::source_name(&declaring.key);
     let spec = SourceSpec::from_spec(&declaring.spec).unwrap_or_default();
     let record = state.sources.get(&name).cloned().unwrap_or_default();
+    super::ownership::forget(state, context, &name);
     state.drop_source(&name);
     let rights = SourcePermissions::from_declaration(&declaring.key, &declaring.spec);
     // If the parent source was just removed, it has already checked this removal against its own

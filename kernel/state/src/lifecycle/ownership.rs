@@ -9,10 +9,11 @@
 
 use kelson_model::history::{Change, Happening, Outcome};
 use kelson_model::id::Index;
-use kelson_model::object::ObjectKey;
-use kelson_model::ownership::{ClusterRole, Observation, Ownership};
+use kelson_model::object::{Health, ObjectKey};
+use kelson_model::ownership::{ClusterRole, Confirmation, Observation, Ownership};
 use kelson_model::source::SourceRecord;
 
+use super::arrival::{drop_arrival, land};
 use super::objects::remove_object;
 use crate::context::Context;
 use crate::state::State;
@@ -34,8 +35,17 @@ pub(crate) fn settled(state: &State, index: Index, source: &str) -> Ownership {
     let role = state.due_role(source, ownership.role.is_owner());
     if role != ownership.role {
         (ownership.role, ownership.since) = (role, index);
-        ownership.observation = Observation::default();
+        (ownership.observation, ownership.failure) = (Observation::default(), None);
     }
+    let record = state.sources.get(source);
+    let applied = record.and_then(|it| it.applied.as_ref());
+    if record
+        .and_then(|it| it.fate)
+        .is_some_and(|it| it.settled == Health::Healthy)
+    {
+        (ownership.landed, ownership.carried) = (None, Vec::new());
+    }
+    (ownership.landed).take_if(|landed| applied.is_some_and(|it| *it != *landed));
     let named = state.declared_cluster(source);
     let named =
         named.filter(|it| role == ClusterRole::Elsewhere && !ownership.candidates.contains(it));
@@ -54,18 +64,14 @@ pub(crate) fn observe(state: &mut State, context: &Context, source: &str, found:
     let remote = found.remote.as_ref();
     if let Some(remote) = remote.filter(|_| !ownership.role.is_owner()) {
         ownership.epoch = ownership.epoch.max(remote.epoch);
+        if let Some(nodes) = &mut ownership.forward_to {
+            nodes.clone_from(&remote.ingresses);
+        }
     }
     state.put_ownership(source, ownership);
     if remote.is_some_and(|it| !it.deployment.rolled_back.is_empty()) {
         state.withdraw_rolled_back(source);
     }
-}
-
-/// Whether a user has confirmed what the leader has last asked about an Environment.
-pub(crate) fn is_confirmed(record: &SourceRecord) -> bool {
-    let ownership = record.ownership.as_ref();
-    let asked = ownership.and_then(|it| it.observation.confirmation.as_ref());
-    record.released.iter().any(|it| Some(&it.digest) == asked)
 }
 
 /// Makes this cluster the owner. `answered` has the clusters that neither own nor claim the
@@ -76,30 +82,51 @@ pub(crate) fn claim(
     source: &str,
     answered: &[(String, Index)],
 ) -> Option<()> {
-    let (record, ownership) = (
-        state.sources.get(source)?,
-        settled(state, context.index, source),
-    );
+    let record = state.sources.get(source)?.clone();
+    let mut ownership = settled(state, context.index, source);
+    if ownership.role != ClusterRole::Claiming || ownership.since == context.index {
+        return None;
+    }
     let has_answered = |name: &String| {
         let mut all = answered.iter();
         all.any(|it| it.0 == *name && it.1 >= ownership.since)
     };
-    let is_free = state
-        .possible_owners(record)
-        .is_some_and(|all| all.iter().all(has_answered))
-        && !state.may_have_unknown_owner(record);
-    let is_published = ownership.role == ClusterRole::Claiming && ownership.since < context.index;
-    let (epoch, message) = match (is_published, is_confirmed(record)) {
-        // It supersedes an owner that it has never heard of, too.
-        (true, true) => (ownership.epoch.max(1), "this cluster takes it over"),
-        (true, false) if is_free => (ownership.epoch, "this cluster deploys it"),
-        (true, false) | (false, _) => return None,
-    };
-    become_owner(state, context, source, epoch.saturating_add(1), message);
-    Some(())
+    let required = state.possible_owners(&record);
+    let is_free = required.is_some_and(|all| all.iter().all(has_answered))
+        && !state.may_have_unknown_owner(&record)
+        && ownership.arrival.is_none();
+    if is_free {
+        let epoch = ownership.epoch.saturating_add(1);
+        become_owner(state, context, source, epoch, "this cluster deploys it");
+        return Some(());
+    }
+    let mut ways = [Confirmation::Takeover, Confirmation::SecondCopy].into_iter();
+    ways.find(|it| record.is_confirmed(*it))?;
+    // A complete copy is better than none, even if the source has run again since.
+    let revision = record.outlook.preflight.as_ref().map(|it| &it.revision);
+    let complete = ownership
+        .arrival
+        .take_if(|it| it.is_prepared && revision.is_some() && state.arrival_failure(it).is_none());
+    drop_arrival(state, context, &mut ownership);
+    // It supersedes an owner that it has never heard of, too.
+    let epoch = ownership.epoch.max(1).saturating_add(1);
+    become_owner(state, context, source, epoch, "this cluster takes it over");
+    land(
+        state,
+        context,
+        source,
+        complete.as_ref().zip(revision)?,
+        &[],
+    )
 }
 
-fn become_owner(state: &mut State, context: &Context, source: &str, epoch: u64, message: &str) {
+pub(super) fn become_owner(
+    state: &mut State,
+    context: &Context,
+    source: &str,
+    epoch: u64,
+    message: &str,
+) {
     let ownership = Ownership {
         role: state.due_role(source, true),
         since: context.index,
@@ -111,14 +138,17 @@ fn become_owner(state: &mut State, context: &Context, source: &str, epoch: u64, 
     state.push_event(context.event("EnvironmentClaimed", None, message));
 }
 
-/// Removes the objects of an Environment that also runs in the cluster that it names, if that has a
-/// higher `epoch` or a user has confirmed it. Its volumes stay as orphans.
+/// Gives up an Environment without moving it: one that has nothing here, or one that also runs in
+/// the cluster that it names, if that has a higher `epoch` or a user has confirmed it. Its volumes
+/// stay as orphans.
 pub(crate) fn evict(state: &mut State, context: &Context, source: &str, epoch: u64) -> Option<()> {
     let (record, ownership) = (
         state.sources.get(source)?,
         settled(state, context.index, source),
     );
-    if ownership.role != ClusterRole::Leaving || epoch <= ownership.epoch && !is_confirmed(record) {
+    let is_empty = state.running_revision(source).is_none() && !state.has_deployed(source);
+    let is_due = is_empty || epoch > ownership.epoch || record.is_confirmed(Confirmation::Evict);
+    if ownership.role != ClusterRole::Leaving || ownership.departure.is_some() || !is_due {
         return None;
     }
     let keys = Vec::from_iter(state.objects_of_source(source).map(|it| it.key.clone()));
@@ -133,8 +163,22 @@ pub(crate) fn evict(state: &mut State, context: &Context, source: &str, epoch: u
     Some(())
 }
 
+/// Ends the moves and the forwarding of an Environment that is about to be removed.
+pub(super) fn forget(state: &mut State, context: &Context, source: &str) {
+    if let Some(mut ownership) = state.ownership(source).cloned() {
+        drop_arrival(state, context, &mut ownership);
+        state.put_ownership(source, Ownership::default());
+    }
+}
+
 /// Removes these objects of an Environment, and forgets its revision, health and overrides.
-fn undeploy(state: &mut State, context: &Context, source: &str, keys: &[ObjectKey], message: &str) {
+pub(super) fn undeploy(
+    state: &mut State,
+    context: &Context,
+    source: &str,
+    keys: &[ObjectKey],
+    message: &str,
+) {
     let removed = keys
         .iter()
         .filter_map(|it| remove_object(state, context, it));

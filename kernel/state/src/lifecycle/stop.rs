@@ -46,6 +46,9 @@ pub(crate) fn order_stop(
         StopReason::Removed => "its workload was removed",
         StopReason::Unhealthy => "it is unhealthy, or has timed out",
         StopReason::ByHand => "a user requested it",
+        StopReason::Drained if state.is_stopped_for_move(task.object()) => {
+            "its Environment moves to another cluster"
+        }
         StopReason::Drained if is_transferred() => "its volumes are being moved or restored",
         StopReason::Drained => "the drain deadline of its agent has passed",
         StopReason::Preempted if state.claim_on(task).is_some_and(Claim::is_for_quota) => {

@@ -48,11 +48,13 @@ pub fn demanded_template(state: &State, demand: &Demand) -> Option<Arc<TaskTempl
 }
 
 /// A scheduler may ask to restart one task of a frozen slot beside another that is still stopping.
+/// An Environment that has stopped for a move gets no offers at all.
 fn is_pinned_to_frozen_slot(state: &State, object: &Object, demand: &Demand) -> bool {
-    demand.agent.is_some()
-        && state.transferred_slots(&object.key).any(|slot| {
-            let mut tasks = state.live_tasks_of(demand.workload);
-            state.is_frozen(&object.key, slot)
-                && tasks.any(|it| it.slot() == slot && Some(it.agent()) == demand.agent)
-        })
+    state.is_stopped_for_move(&object.key)
+        || demand.agent.is_some()
+            && state.transferred_slots(&object.key).any(|slot| {
+                let mut tasks = state.live_tasks_of(demand.workload);
+                state.is_frozen(&object.key, slot)
+                    && tasks.any(|it| it.slot() == slot && Some(it.agent()) == demand.agent)
+            })
 }

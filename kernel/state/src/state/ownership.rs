@@ -5,7 +5,6 @@ use std::collections::BTreeSet;
 use kelson_model::config::ConfigKind;
 use kelson_model::declared::{self, SourceSpec};
 use kelson_model::feature::Feature;
-use kelson_model::id::Revision;
 use kelson_model::ownership::{ClusterRole, Ownership, SELF_FIELD};
 use kelson_model::route::ROUTE;
 use kelson_model::source::SourceRecord;
@@ -96,29 +95,37 @@ impl State {
     }
 
     /// Why this cluster must not apply a revision of a source, if so.
-    pub(crate) fn deployment_denial(&self, source: &str, revision: &Revision) -> Option<String> {
-        let is_applied = || {
-            let record = self.sources.get(source);
-            record.is_some_and(|it| it.applied.as_ref() == Some(revision))
-        };
-        let is_allowed = match self.ownership(source).map(|it| it.role) {
+    pub(crate) fn deployment_denial(&self, source: &str) -> Option<String> {
+        let is_allowed = match self.ownership(source) {
             None => self.declared_cluster(source).is_none() || self.has_deployed(source),
-            Some(ClusterRole::Owner) => true,
-            Some(ClusterRole::Leaving) => is_applied(),
-            Some(ClusterRole::Elsewhere | ClusterRole::Claiming) => false,
+            Some(ownership) => ownership.role.is_owner() && !ownership.is_stopped(),
         };
-        (!is_allowed).then(|| format!("{source} is not assigned to this cluster"))
+        (!is_allowed).then(|| format!("{source} does not run in this cluster"))
     }
 
+    /// Writes an ownership, and announces a change of its fence or its forwarding.
     pub(crate) fn put_ownership(&mut self, source: &str, ownership: Ownership) {
-        if self.ownership(source) == Some(&ownership) {
+        let known = self.sources.get(source).map(|it| SourceRecord::clone(it));
+        let mut record = known.unwrap_or_default();
+        if record.ownership.as_deref() == Some(&ownership) {
             return;
         }
-        let known = self.sources.get(source).map(|it| SourceRecord::clone(it));
+        let before = record.ownership.take().unwrap_or_default();
+        let is_announced = before.is_stopped() != ownership.is_stopped()
+            || before.forward_to != ownership.forward_to;
         self.put_source(SourceRecord {
             name: source.to_owned(),
             ownership: Some(Box::new(ownership)),
-            ..known.unwrap_or_default()
+            ..record
         });
+        if is_announced {
+            for key in Vec::from_iter(self.objects_of_source(source).map(|it| it.key.clone())) {
+                let at = self.records.index;
+                self.journal.touch_object(at, &key);
+                self.resend_to_scheduler(&key);
+                self.touch_shared_volume(&key);
+            }
+            self.next_capacity_version();
+        }
     }
 }

@@ -64,9 +64,12 @@ impl State {
         redacted.held_deletion = None;
         redacted.rolled_back.clear();
         redacted.outlook.committed.clear();
-        let ownership = redacted.ownership.as_mut();
-        if let Some(remote) = ownership.and_then(|it| it.observation.remote.as_mut()) {
-            remote.deployment.rolled_back.clear();
+        redacted.outlook.preflight = None;
+        if let Some(ownership) = &mut redacted.ownership {
+            (ownership.departure, ownership.arrival) = (None, None);
+            if let Some(remote) = &mut ownership.observation.remote {
+                remote.deployment.rolled_back.clear();
+            }
         }
         if let Some(waiting) = &mut redacted.outlook.waiting {
             (waiting.restores).retain(|it| it.namespace.is_within(namespace));

@@ -39,6 +39,17 @@ impl State {
             .then(|| RouteSpec::from_spec(&object.spec).ok())?
     }
 
+    /// A Route as ingress nodes get it: one whose Environment has moved is only forwarded.
+    pub fn served_route(&self, object: &Object) -> Option<RouteSpec> {
+        let mut spec = self.route(object)?;
+        // Only a move may make an ingress connect to other hosts.
+        spec.moved_to = None;
+        Some(match self.forwarding(object) {
+            Some(nodes) => spec.forwarded(nodes),
+            None => spec,
+        })
+    }
+
     /// All Routes that the cluster serves.
     pub fn routes(&self) -> impl Iterator<Item = (&Arc<Object>, RouteSpec)> {
         let objects = self.objects_of_kind(ROUTE);

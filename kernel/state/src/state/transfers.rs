@@ -40,15 +40,17 @@ impl State {
         self.active_transfers().find(|it| it.has_slot(object, slot))
     }
 
-    /// Whether a transfer forbids launches in a slot. One without volumes waits from the start.
+    /// Whether a transfer, or a move to another cluster, forbids launches in a slot. One without
+    /// volumes waits from the start of a transfer.
     pub(crate) fn is_frozen(&self, object: &ObjectKey, slot: u32) -> bool {
-        self.transfer_of(object, slot).is_some_and(|it| {
-            matches!(
-                it.phase,
-                TransferPhase::Switching | TransferPhase::Reverting
-            ) || it.phase == TransferPhase::Copying
-                && self.volumes_of_slot(object, slot).next().is_none()
-        })
+        self.is_stopped_for_move(object)
+            || self.transfer_of(object, slot).is_some_and(|it| {
+                matches!(
+                    it.phase,
+                    TransferPhase::Switching | TransferPhase::Reverting
+                ) || it.phase == TransferPhase::Copying
+                    && self.volumes_of_slot(object, slot).next().is_none()
+            })
     }
 
     /// Whether a task runs on restored data that is not completely loaded or masked.

@@ -336,7 +336,7 @@ fn check_permissions(state: &State, command: &Accept, staged: &Staged) -> Result
         return Err(stale(format!("the source {source} is no longer declared")));
     };
     let denial = tenancy.orphan_denial();
-    if let Some(why) = denial.or_else(|| state.deployment_denial(source, &command.revision)) {
+    if let Some(why) = denial.or_else(|| state.deployment_denial(source)) {
         return Err(stale(why));
     }
     for desired in &staged.objects {
@@ -397,6 +397,9 @@ fn check_overrides(
     let inherited = || record.inherited_suspension(parent()?, context.wall);
     if let Some(suspending) = suspending.or_else(inherited) {
         return Err(stale(suspending.to_string()));
+    }
+    if record.landed() == Some(&command.revision) && record.pinned(context.wall).is_none() {
+        return Ok(());
     }
     let is_applied = record.applied.as_ref() == Some(&command.revision);
     match record.pin(context.wall) {

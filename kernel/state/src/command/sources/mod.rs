@@ -22,4 +22,5 @@ pub(super) mod update_ownership;
 pub use self::record_alerts::{AlertTransition, RecordAlerts};
 pub use self::record_notified::RecordNotified;
 pub(crate) use self::set_field::set_at;
-pub use self::update_ownership::{OwnershipStep, UpdateOwnership};
+pub use self::update_ownership::{MoveStep, OwnershipStep, UpdateOwnership};
+pub use crate::lifecycle::arrival::Admission;
