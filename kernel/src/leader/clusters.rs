@@ -1,7 +1,8 @@
 //! Reads the other clusters, and takes the steps that their reports allow.
 //!
 //! *Flow*: each cluster is read on its own, one request at a time, so one that is down delays no
-//! other. `kelson_state::clusters` derives the steps, and `apply` checks them.
+//! other. `kelson_state::clusters` derives the steps, and `apply` checks them. The volumes of a
+//! move are copied by `transfers/clusters.rs`.
 //!
 //! *Guarantees*: nothing is read, and no entry written, while no Environment names a cluster. A new
 //! leader needs nothing from this loop's memory.
@@ -13,18 +14,20 @@ use std::time::Duration;
 use kelson_model::config::ConfigKind;
 use kelson_model::id::Index;
 use kelson_state::State;
-use kelson_state::clusters::{Reading, Readings, is_urgent, next_steps, placed_environments};
+use kelson_state::clusters::{Reading, Readings, next_steps, placed_environments, read_interval};
 use kelson_state::command::{Command, UpdateOwnership};
+use tokio::sync::watch;
 use tokio::task::{AbortHandle, JoinSet};
 use tokio::time::{Instant, sleep, timeout};
 
+use super::transfers::ClusterCopies;
 use crate::configuration::clusters::ClusterClient;
 use crate::handle::leader_term::{LeaderLoopResult, LeaderTerm};
 use crate::handle::throttled_watch::ThrottledWatch;
 
-/// The time between two reads of a cluster, unless something waits for its answer.
-const INTERVAL: Duration = Duration::from_secs(2);
-/// The time between two evaluations, and between two reads that something waits for.
+/// The least time after a read that has failed.
+const RETRY_INTERVAL: Duration = Duration::from_millis(500);
+/// The time between two evaluations.
 const TICK: Duration = Duration::from_millis(100);
 /// Maximum number of steps in one entry.
 const MAX_STEPS: usize = 64;
@@ -41,7 +44,8 @@ struct Peer {
 struct Reader {
     peers: BTreeMap<String, Peer>,
     requests: JoinSet<(String, Index, Reading)>,
-    readings: Readings,
+    readings: watch::Sender<Readings>,
+    copies: ClusterCopies,
 }
 
 pub(crate) async fn run_clusters(leader: LeaderTerm) -> LeaderLoopResult {
@@ -63,8 +67,9 @@ pub(crate) async fn run_clusters(leader: LeaderTerm) -> LeaderLoopResult {
             continue;
         }
         reader.start_requests(&leader, &state);
+        reader.copies.follow(&leader, &state, &reader.readings);
         let steps = match is_new {
-            true => next_steps(&state, &reader.readings),
+            true => next_steps(&state, &reader.readings.borrow(), leader.wall()),
             false => Vec::new(),
         };
         drop(state);
@@ -91,12 +96,16 @@ impl Reader {
             let is_current = version(name) == Some(peer.version);
             if !is_current {
                 peer.request.iter().for_each(AbortHandle::abort);
-                self.readings.remove(name);
+                self.readings.send_modify(|it| drop(it.remove(name)));
             }
             is_current
         });
-        let interval = if is_urgent(state) { TICK } else { INTERVAL };
+        let interval = Duration::from_millis(read_interval(state).0);
         for name in state.other_clusters() {
+            let interval = match self.has_failed(name) {
+                true => interval.max(RETRY_INTERVAL),
+                false => interval,
+            };
             let peer = self.peers.entry(name.to_owned()).or_insert_with(|| Peer {
                 version: version(name).unwrap_or_default(),
                 client: None,
@@ -121,6 +130,11 @@ impl Reader {
         }
     }
 
+    fn has_failed(&self, name: &str) -> bool {
+        let readings = self.readings.borrow();
+        readings.get(name).is_some_and(|it| it.answer.is_err())
+    }
+
     /// Waits one tick for an answer. Returns whether there was one.
     async fn receive(&mut self) -> bool {
         if self.requests.is_empty() {
@@ -138,23 +152,21 @@ impl Reader {
         let Ok((_, (name, version, reading))) = ended else {
             return false;
         };
+        let had_failed = self.has_failed(&name);
         let Some(peer) = self.peers.get_mut(&name).filter(|it| it.version == version) else {
             return false;
         };
-        let before = self
-            .readings
-            .get(&name)
-            .and_then(|it| it.answer.as_ref().err());
-        match (before, &reading.answer) {
-            (None, Err(error)) => tracing::warn!(cluster = name, error, "cannot read a cluster"),
-            (Some(_), Ok(_)) => tracing::info!(cluster = name, "a cluster answers again"),
-            (None, Ok(_)) | (Some(_), Err(_)) => {}
+        match (had_failed, &reading.answer) {
+            (false, Err(error)) => tracing::warn!(cluster = name, error, "cannot read a cluster"),
+            (true, Ok(_)) => tracing::info!(cluster = name, "a cluster answers again"),
+            (false, Ok(_)) | (true, Err(_)) => {}
         }
         // A member that has lost its quorum keeps the connection open.
         if reading.answer.is_err() {
             peer.client = peer.client.take().map(|it| Arc::new(it.at_next_member()));
         }
-        self.readings.insert(name, reading);
+        self.readings
+            .send_modify(|it| drop(it.insert(name, reading)));
         true
     }
 }

@@ -25,7 +25,7 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout};
 
-use super::fill::{Connection, fill};
+use super::fill::{Connection, Copier, fill};
 use super::load::run_commands;
 use crate::handle::leader_term::{LeaderLoopResult, LeaderTerm};
 use crate::handle::throttled_watch::ThrottledWatch;
@@ -39,7 +39,7 @@ const SWITCH_PATIENCE: Duration = Duration::from_secs(10);
 const HANDOVER_TIMEOUT: Duration = Duration::from_secs(30);
 /// The most passes that shrink the difference before the tasks stop.
 const MAX_PASSES: usize = 5;
-const REPORT_INTERVAL: Duration = Duration::from_secs(2);
+pub(super) const REPORT_INTERVAL: Duration = Duration::from_secs(2);
 
 pub(super) type Outcome<T = ()> = Result<T, StreamError>;
 type Limits = Arc<Mutex<BTreeMap<AgentId, Weak<Semaphore>>>>;
@@ -234,15 +234,7 @@ impl Driver {
                 wait.is_none().then_some(())
             })
             .await?;
-            let mut previous = Duration::MAX;
-            for _ in 0..MAX_PASSES {
-                let started = Instant::now();
-                pass(false).await?;
-                if started.elapsed() > previous / 4 * 3 {
-                    break;
-                }
-                previous = started.elapsed();
-            }
+            shrink(|| pass(false)).await?;
             self.report().await?;
             self.propose(AdvanceVolumes::Stop(self.id)).await?;
         }
@@ -284,16 +276,6 @@ impl Driver {
         self.status.send_modify(|it| it.message = message);
     }
 
-    pub(super) fn record_progress(&self, volume: VolumeId, done: Bytes, total: Bytes) {
-        self.status.send_modify(|status| {
-            let known = status.parts.entry(volume).or_insert((Bytes(0), total));
-            if done > known.0 {
-                (*known, status.failing_since) = ((done, total), None);
-            }
-            status.message.clear();
-        });
-    }
-
     /// Writes the progress to the log if it has changed.
     async fn report(&self) -> Outcome {
         let (progress, message) = {
@@ -322,6 +304,36 @@ impl Driver {
             }
         }
     }
+}
+
+impl Copier for Driver {
+    fn leader(&self) -> &LeaderTerm {
+        &self.leader
+    }
+
+    fn record_progress(&self, volume: VolumeId, done: Bytes, total: Bytes) {
+        self.status.send_modify(|status| {
+            let known = status.parts.entry(volume).or_insert((Bytes(0), total));
+            if done > known.0 {
+                (*known, status.failing_since) = ((done, total), None);
+            }
+            status.message.clear();
+        });
+    }
+}
+
+/// Repeats a pass as long as that makes it much shorter.
+pub(super) async fn shrink<T, F: Future<Output = Outcome<T>>>(pass: impl Fn() -> F) -> Outcome {
+    let mut previous = Duration::MAX;
+    for _ in 0..MAX_PASSES {
+        let started = Instant::now();
+        pass().await?;
+        if started.elapsed() > previous / 4 * 3 {
+            break;
+        }
+        previous = started.elapsed();
+    }
+    Ok(())
 }
 
 /// Whether a moving member of a draining node is still the primary of others, or runs a step such

@@ -6,6 +6,7 @@ use std::time::Duration;
 use kelson_model::backup_status::Backup;
 use kelson_model::id::{AgentId, VolumeId};
 use kelson_model::object::ObjectKey;
+use kelson_model::quantity::Bytes;
 use kelson_model::volume_transfer::{TransferOrder, TransferReport};
 use kelson_proto::v1::stream_request::Request;
 use kelson_proto::v1::{StreamFault, VolumeTransferRequest};
@@ -15,33 +16,41 @@ use kelson_state::record::{TransferPart, TransferSource};
 use serde_json::Value;
 
 use super::driver::{Driver, Outcome, ended};
+use crate::handle::leader_term::LeaderTerm;
 
 /// The ports that a receiver may try.
 const PORTS: usize = 64;
 /// How long the other end of a broken connection gets to report the cause.
 const CAUSE_TIMEOUT: Duration = Duration::from_secs(2);
 
+/// Drives the agents of a copy, within the cluster or between two.
+pub(super) trait Copier: Sync {
+    fn leader(&self) -> &LeaderTerm;
+
+    fn record_progress(&self, volume: VolumeId, done: Bytes, total: Bytes);
+}
+
 /// The request stream of one agent.
 pub(super) struct Side {
     agent: AgentId,
-    /// The new volume.
+    /// The volume whose progress it reports.
     volume: VolumeId,
     stream: Stream,
 }
 
-fn unexpected() -> StreamError {
+pub(super) fn unexpected() -> StreamError {
     StreamError::failed("an agent sent an unexpected report; upgrade the agents")
 }
 
 impl Side {
     pub(super) async fn open(
-        driver: &Driver,
+        driver: &impl Copier,
         agent: AgentId,
         volume: VolumeId,
         order: TransferOrder,
     ) -> Outcome<Self> {
         let stream = driver
-            .leader
+            .leader()
             .open_stream(agent, Request::VolumeTransfer(VolumeTransferRequest {}))
             .await?;
         let side = Self {
@@ -53,7 +62,7 @@ impl Side {
         Ok(side)
     }
 
-    async fn send(&self, order: TransferOrder) -> Outcome {
+    pub(super) async fn send(&self, order: TransferOrder) -> Outcome {
         let bytes = serde_json::to_vec(&order).map_err(StreamError::failed)?;
         let sent = self.stream.send(bytes.into()).await;
         sent.map_err(|it| self.attribute(it))
@@ -67,7 +76,7 @@ impl Side {
     }
 
     /// The next report that is not about progress.
-    async fn next(&self, driver: &Driver) -> Outcome<TransferReport> {
+    pub(super) async fn next(&self, driver: &impl Copier) -> Outcome<TransferReport> {
         loop {
             let bytes = self.stream.recv().await.map_err(|it| self.attribute(it))?;
             let report = bytes
@@ -80,10 +89,16 @@ impl Side {
         }
     }
 
-    pub(super) async fn expect(&self, driver: &Driver, expected: TransferReport) -> Outcome {
+    pub(super) async fn expect(&self, driver: &impl Copier, expected: TransferReport) -> Outcome {
         (self.next(driver).await? == expected)
             .then_some(())
             .ok_or_else(unexpected)
+    }
+
+    /// Has a sender send what has changed, and waits until the receiver has synced that.
+    pub(super) async fn pass(&self, driver: &impl Copier, is_final: bool) -> Outcome {
+        self.send(TransferOrder::Pass { is_final }).await?;
+        self.expect(driver, TransferReport::Passed).await
     }
 
     async fn failure(&self) -> StreamError {
@@ -103,8 +118,7 @@ pub(super) struct Connection {
 impl Connection {
     pub(super) async fn pass(&self, driver: &Driver, is_final: bool) -> Outcome {
         let pass = async {
-            self.sender.send(TransferOrder::Pass { is_final }).await?;
-            self.sender.expect(driver, TransferReport::Passed).await?;
+            self.sender.pass(driver, is_final).await?;
             match is_final {
                 true => self.receiver.expect(driver, TransferReport::Filled).await,
                 false => Ok(()),
@@ -137,21 +151,29 @@ pub(super) async fn fill(driver: &Driver, part: &TransferPart) -> Outcome<Option
     }
 }
 
+/// The agent of a new volume, its address, and the order to receive it.
+///
 /// The receiver listens on a task port, because firewalls between nodes already allow those. It
 /// avoids those of tasks and volumes, and the last, which the agent itself uses.
-fn receive_order(state: &State, part: &TransferPart) -> Option<TransferOrder> {
-    let agent = state.agents.get(&part.agent)?;
+pub(super) fn receive_order(
+    state: &State,
+    id: VolumeId,
+) -> Option<(AgentId, String, TransferOrder)> {
+    let volume = state.volumes.get(&id)?;
+    let agent = state.agents.get(&volume.agent)?;
     let remembered =
         BTreeSet::from_iter(state.volumes_on(agent.id).flat_map(|it| it.ports.values()));
     let range = agent.description.ports;
     let free = (range.first..range.last)
         .rev()
         .filter(|it| !agent.used_ports.contains_key(it) && !remembered.contains(it));
-    Some(TransferOrder::Receive {
-        label: state.volumes.get(&part.volume)?.label(),
-        host: agent.description.address.clone(),
+    let host = &agent.description.address;
+    let order = TransferOrder::Receive {
+        label: volume.label(),
+        host: host.clone(),
         ports: free.take(PORTS).collect(),
-    })
+    };
+    Some((agent.id, host.clone(), order))
 }
 
 async fn copy(
@@ -162,15 +184,8 @@ async fn copy(
     let state = || driver.leader.state();
     let source = state().volumes.get(&source).cloned().ok_or_else(ended)?;
     let permit = driver.permit(source.agent).await;
-    let host = state()
-        .agents
-        .get(&part.agent)
-        .ok_or_else(ended)?
-        .description
-        .address
-        .clone();
-    let order = receive_order(&state(), part).ok_or_else(ended)?;
-    let receiver = Side::open(driver, part.agent, part.volume, order).await?;
+    let (agent, host, order) = receive_order(&state(), part.volume).ok_or_else(ended)?;
+    let receiver = Side::open(driver, agent, part.volume, order).await?;
     let (of_receiver, port) = match receiver.next(driver).await? {
         TransferReport::Ready { certificate, port } => (certificate, port),
         // An earlier attempt has done the final pass, and the source has been frozen since.
