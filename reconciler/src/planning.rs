@@ -65,10 +65,11 @@ pub fn plan_revision(
     let PlanInputs { record, now, .. } = inputs;
     let (loaded, revision) = (&desired.loaded, desired.revision.as_ref());
     let spec = mirror.declaration(&record.name);
-    // A pin is urgent, so it bypasses windows and approval.
+    // A pin is urgent, so it bypasses windows and approval. So is the start after a move.
     let is_pinned = record
         .pin(now)
-        .is_some_and(|(pinned, by)| Some(pinned) == revision && matches!(by.order, Order::Pin(_)));
+        .is_some_and(|(pinned, by)| Some(pinned) == revision && matches!(by.order, Order::Pin(_)))
+        || record.landed().is_some_and(|it| Some(it) == revision);
     let closed = closed(&spec.windows, now).filter(|_| !is_pinned);
     let overrides: Vec<Override> = record.active_overrides(now).cloned().collect();
     let others = mirror.sources().filter(|other| other.name != record.name);

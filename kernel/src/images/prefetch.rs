@@ -16,6 +16,7 @@ use kelson_model::image_pins::{Delay, SecretFiles};
 use kelson_model::object::ObjectKey;
 use kelson_model::spec::Spec;
 use kelson_model::template::TaskTemplate;
+use kelson_model::volume::VolumeRole;
 use kelson_proto::v1::stream_request::Request;
 use kelson_proto::v1::{PrefetchRequest, StreamFault};
 use kelson_state::State;
@@ -196,14 +197,37 @@ impl Kernel {
     }
 }
 
+/// The template of a workload that is arriving from another cluster, with the agents of its volumes
+/// or else some that could run it.
+fn likely_agents(
+    state: &State,
+    key: &ObjectKey,
+    template: TaskTemplate,
+) -> (TaskTemplate, BTreeMap<AgentId, String>) {
+    let volumes = state.volumes.values();
+    let standby = volumes.filter(|it| it.role == VolumeRole::Standby && it.object == *key);
+    let tied = BTreeSet::from_iter(standby.map(|it| it.agent));
+    let rules = Matchers::new(state, Some(&key.namespace), &template.placement);
+    let agents = state.agents.values().filter(|it| match tied.is_empty() {
+        true => it.is_schedulable() && rules.matches(it),
+        false => tied.contains(&it.id),
+    });
+    let agents = agents.map(|it| (it.id, it.description.name.clone()));
+    let agents = agents.take(CONCURRENT_AGENTS).collect();
+    drop(rules);
+    (template, agents)
+}
+
 /// Each new template, with the agents that run its predecessor and could run it too.
 fn targets(
     state: &State,
     key: &ObjectKey,
     spec: &Spec,
 ) -> Vec<(TaskTemplate, BTreeMap<AgentId, String>)> {
+    let templates = state.template_reader(key).read(&spec.value());
     let Some(object) = state.objects.get(key) else {
-        return Vec::new();
+        let templates = templates.into_iter().flatten();
+        return templates.map(|it| likely_agents(state, key, it)).collect();
     };
     let tasks = object
         .workload
@@ -231,7 +255,6 @@ fn targets(
         drop(rules);
         Some((template, agents))
     };
-    let templates = state.template_reader(key).read(&spec.value());
     templates
         .into_iter()
         .enumerate()

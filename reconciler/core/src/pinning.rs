@@ -51,6 +51,11 @@ pub trait Downloads {
         live: &ObjectKey,
         spec: Spec,
     ) -> Result<(), Delay>;
+
+    /// Whether new workloads replace those of another cluster, and so need their downloads first.
+    fn is_arriving(&self) -> bool {
+        false
+    }
 }
 
 /// The pinned objects, kept from one plan to the next.
@@ -309,7 +314,7 @@ fn prefetch(
     let (key, spec) = (&object.desired.key, effective(object, live));
     let present = match live {
         Some(live) => needs(&key.kind, live.accepted_spec(), kinds),
-        None if key.kind == FRAMEWORK => Vec::new(),
+        None if key.kind == FRAMEWORK || downloads.is_arriving() => Vec::new(),
         // A new workload has no task to stop.
         None => return Ok(()),
     };

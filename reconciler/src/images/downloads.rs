@@ -43,6 +43,8 @@ pub(crate) struct Images {
     prefetches: BTreeMap<Prefetch, Job<()>>,
     /// The lookups and downloads that the newest and the applied revision last requested.
     wanted: BTreeMap<Revision, Wanted>,
+    /// Whether the source is moving here from another cluster.
+    is_arriving: bool,
 }
 
 #[derive(Default)]
@@ -61,6 +63,7 @@ impl Images {
             lookups: BTreeMap::new(),
             prefetches: BTreeMap::new(),
             wanted: BTreeMap::new(),
+            is_arriving: false,
         }
     }
 
@@ -74,6 +77,7 @@ impl Images {
         let Some(revision) = &desired.revision else {
             return desired;
         };
+        self.is_arriving = (record.ownership.as_ref()).is_some_and(|it| it.arrival.is_some());
         let current = [record.applied.as_ref(), record.observed.as_ref()];
         self.wanted.retain(|it, _| current.contains(&Some(it)));
         let mut pinned = self.update(revision, &desired, mirror);
@@ -89,6 +93,9 @@ impl Images {
             .retain(|key, _| wanted().any(|it| it.lookups.contains_key(key)));
         self.prefetches
             .retain(|key, _| wanted().any(|it| it.prefetches.contains_key(key)));
+        if self.is_arriving {
+            self.start_prefetches(revision, |_| true);
+        }
         pinned.map_or(desired, Arc::new)
     }
 
@@ -165,12 +172,18 @@ impl Images {
 
     /// Starts the downloads that the steps of a plan wait for.
     pub(crate) fn prefetch(&mut self, revision: &Revision, plan: &Plan) {
-        let Some(wanted) = self.wanted.get(revision).filter(|_| !plan.is_blocked) else {
+        if !plan.is_blocked {
+            let waiting: BTreeSet<&ObjectKey> = plan.later.iter().map(|it| &it.object).collect();
+            self.start_prefetches(revision, |it| waiting.contains(it));
+        }
+    }
+
+    fn start_prefetches(&mut self, revision: &Revision, is_due: impl Fn(&ObjectKey) -> bool) {
+        let Some(wanted) = self.wanted.get(revision) else {
             return;
         };
-        let waiting: BTreeSet<&ObjectKey> = plan.later.iter().map(|it| &it.object).collect();
         for (key, inputs) in &wanted.prefetches {
-            if self.prefetches.contains_key(key) || !waiting.contains(&key.0) {
+            if self.prefetches.contains_key(key) || !is_due(&key.0) {
                 continue;
             }
             let inputs = (Arc::clone(&self.port), inputs.clone());
@@ -259,6 +272,10 @@ impl Downloads for JobResolver<'_> {
             .prefetches
             .insert(key, (live.clone(), spec, self.secrets(object)));
         status.unwrap_or_else(|| Err(Delay::transient("fetching what the new version needs")))
+    }
+
+    fn is_arriving(&self) -> bool {
+        self.images.is_arriving
     }
 }
 

@@ -1,7 +1,8 @@
 //! Selects the revision that a sync pass applies, or the reason why there is none.
 //!
-//! In order of precedence: a suspension, a pin, a promotion, the tip. The selected commit must be
-//! in the repository and signed as the source requires.
+//! In order of precedence: a suspension, the revision that has arrived from another cluster, a pin,
+//! a promotion, the tip. The selected commit must be in the repository and signed as the source
+//! requires.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -108,6 +109,8 @@ pub(crate) struct TargetSelector {
     pub(crate) instance: Option<Instance>,
     /// For a fleet: the longest soak of its steps, during which a release makes no progress.
     pub(crate) step_soak: Millis,
+    /// Whether the kernel has refused the revision that the source has arrived with.
+    pub(crate) skips_landed: bool,
 }
 
 impl TargetSelector {
@@ -126,6 +129,7 @@ impl TargetSelector {
             wake: None,
             instance: None,
             step_soak: Millis(0),
+            skips_landed: false,
         }
     }
 
@@ -453,6 +457,10 @@ impl TargetSelector {
             held,
             warning: None,
         };
+        let is_first = record.applied.is_none() && record.pinned(now).is_none();
+        if let Some(landed) = record.landed().filter(|_| is_first && !self.skips_landed) {
+            return self.verify_target(chosen(landed, None), record).await;
+        }
         let next = record.promoted(now).or(tip.as_ref());
         if self.instance.is_none()
             && let Some(parent) = mirror.parent(&record.name)

@@ -7,6 +7,7 @@ use kelson_model::source::{Fault, SourceRecord};
 use kelson_model::time::WallTime;
 
 use super::Reconciler;
+use super::ownership::report_departure;
 use crate::apply::size_limits;
 use crate::apply::source_status::{CommitAuthors, StatusUpdate};
 use crate::sync::retry::PassError;
@@ -60,6 +61,7 @@ impl Reconciler {
             .extend(self.selector.skipped_promotion.clone());
         self.report_receivers(&mut status);
         self.report_images(&mut status);
+        report_departure(&mut status, record);
         self.look_ahead(&mut status.outlook, record, now).await?;
         size_limits::add_claims_before_pin(&mut status.kept, record, self.mirror.objects(), now);
         self.drift.report_pauses(&self.mirror, &mut status);
