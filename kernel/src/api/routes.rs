@@ -2,6 +2,7 @@
 //!
 //! A route is denied until `auth/access_control.rs` gives it a role.
 
+use kelson_model::cluster_move::{ARRIVAL_PATH, MOVE_PATH, MovePreview};
 use kelson_model::ownership::{ClusterView, REPORT_PATH};
 use kelson_model::rollback::UndoPlan;
 use kelson_model::summary::Paged;
@@ -235,6 +236,13 @@ fn gitops() -> Vec<Route> {
             .to(handlers::clusters::list_clusters),
         download(REPORT_PATH, "Report to another cluster", "application/json")
             .to(handlers::clusters::report)
+            .on_leader(),
+        get::<Option<MovePreview>>(MOVE_PATH, "Preview the move of an Environment")
+            .query("source! to!")
+            .to(handlers::cluster_moves::departure)
+            .on_leader(),
+        post::<serde_json::Value, MovePreview>(ARRIVAL_PATH, "Check another cluster's move")
+            .to(handlers::cluster_moves::arrival)
             .on_leader(),
         get::<List<repository::Branch>>("/v1/git/branches", "List branches")
             .query("source!")

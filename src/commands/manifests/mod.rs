@@ -11,6 +11,7 @@ pub(crate) mod init;
 pub(crate) mod local;
 pub(crate) mod plan;
 mod plan_loss;
+mod plan_moves;
 pub(crate) mod render;
 pub(crate) mod scale;
 pub(crate) mod schema;

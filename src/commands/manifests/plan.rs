@@ -197,7 +197,9 @@ pub(crate) async fn complete(
             .ok();
     }
     let texts = planner.texts(&draft);
+    let moves = super::plan_moves::warnings(&draft, client).await;
     let mut report = planner.report(draft, preview, &namespaces)?;
+    report.warnings.extend(moves);
     let steps = report.preview.iter_mut().flat_map(|it| &mut it.steps);
     let launches = Vec::from_iter(steps.flat_map(|it| &mut it.launches));
     if !launches.is_empty() {

@@ -14,6 +14,8 @@ use crate::secret::SecretName;
 use crate::time::WallTime;
 use crate::volume::VolumeLabel;
 
+/// The path at which an owner previews a move.
+pub const MOVE_PATH: &str = "/v1/plan/move";
 /// The path at which a cluster answers what it lacks for an [`Inventory`].
 pub const ARRIVAL_PATH: &str = "/v1/plan/arrival";
 

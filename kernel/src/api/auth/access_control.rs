@@ -150,6 +150,8 @@ const ROUTES: &[Route] = &[
     route("/v1/images/prefetch", OPERATOR, Scope::Object),
     route("/v1/plan", READER, Scope::Namespace),
     route("/v1/plan/loss", READER, Scope::Cluster),
+    route("/v1/plan/move", READER, Scope::Cluster),
+    route("/v1/plan/arrival", READER, Scope::Cluster),
     route("/v1/logs", READER, Scope::Task),
     route("/v1/logs/socket", READER, Scope::Task),
     route("/v1/exec", OPERATOR, Scope::Task),

@@ -4,6 +4,7 @@ pub(crate) mod audit;
 pub(crate) mod backup;
 pub(crate) mod backup_stream;
 pub(crate) mod ca;
+pub(crate) mod cluster_moves;
 pub(crate) mod clusters;
 pub(crate) mod config;
 mod cut_connections;
