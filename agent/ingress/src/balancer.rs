@@ -1,12 +1,14 @@
 //! Picks the task for a request: a service by weight, then round robin over its ready endpoints.
 
 use std::collections::HashMap;
+use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicUsize};
 
 use arc_swap::{ArcSwap, ArcSwapOption};
 use kelson_agent_catalog::{HoldQueue, ServiceMeter};
+use kelson_model::cluster_move::IngressNode;
 use kelson_model::discovery::ScopedName;
 use kelson_model::id::TaskId;
 use kelson_model::object::{Namespace, ObjectKey};
@@ -34,6 +36,8 @@ pub(crate) enum PortRef {
     Name(String),
     /// The port at the virtual IP, as a URL has it.
     Number(u16),
+    /// These addresses of another cluster's ingress, instead of a service.
+    Remote(Vec<SocketAddr>),
 }
 
 impl PortRef {
@@ -41,6 +45,7 @@ impl PortRef {
         match self {
             Self::Name(wanted) => name == wanted,
             Self::Number(wanted) => service_port == Some(*wanted),
+            Self::Remote(_) => false,
         }
     }
 }
@@ -215,6 +220,22 @@ impl Balancer {
             (u64::from(it.weight), upstreams(service, key))
         });
         Self::new(targets.collect())
+    }
+
+    /// Balances over the ingress nodes to which a Route has moved, each at its `port`.
+    pub(crate) fn for_nodes(
+        route: &ScopedName,
+        nodes: &[IngressNode],
+        port: impl Fn(&IngressNode) -> Option<u16>,
+        upstreams: &mut Upstreams<'_>,
+    ) -> Self {
+        let address = |it: &IngressNode| Some(SocketAddr::new(it.address, port(it)?));
+        let key = UpstreamKey {
+            port: PortRef::Remote(nodes.iter().filter_map(address).collect()),
+            subset: None,
+            tls: None,
+        };
+        Self::new(vec![(1, upstreams(route.clone(), key))])
     }
 
     /// The backend with this affinity cookie, unless it is ejected.

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicBool, AtomicUsize};
 
-use tokio::sync::{OwnedSemaphorePermit, watch};
+use tokio::sync::{Notify, OwnedSemaphorePermit, watch};
 
 use crate::peer::Peer;
 use crate::shared::Shared;
@@ -17,6 +17,8 @@ pub(crate) struct Client {
     pub(crate) activity: Activity,
     /// The drain waits until all receivers are dropped.
     pub(crate) draining: watch::Receiver<bool>,
+    /// Closes the connection gracefully, because its host has moved to another cluster.
+    pub(crate) misdirected: Notify,
     pub(crate) _permit: OwnedSemaphorePermit,
 }
 

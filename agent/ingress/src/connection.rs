@@ -51,6 +51,7 @@ pub(crate) async fn serve(
         tokio::select! {
             () = stalled(&client) => CLOSE_NOTICE.min(limits.first_request),
             () = drain => limits.drain,
+            () = client.misdirected.notified() => limits.drain,
         }
     }]);
     let is_http2 = tokio::select! {

@@ -6,9 +6,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use http::HeaderValue;
-use kelson_trust::SniAcceptor;
+use kelson_trust::{SniAcceptor, peek_server_name};
 use tokio::net::{TcpListener, TcpStream};
-use tokio::sync::{OwnedSemaphorePermit, watch};
+use tokio::sync::{Notify, OwnedSemaphorePermit, watch};
 use tokio::time::timeout;
 use tracing::{debug, warn};
 
@@ -18,6 +18,7 @@ use crate::peer::Peer;
 use crate::proxy_protocol::{self, Header};
 use crate::shared::Shared;
 use crate::stream_state::StreamState;
+use crate::table::Table;
 use crate::workers::Workers;
 use crate::{connection, tcp};
 
@@ -106,10 +107,35 @@ async fn serve(
         stream: StreamState::default(),
         shared,
         draining,
+        misdirected: Notify::new(),
         _permit: permit,
     });
+    if let Some(name) = moved_host(&stream, &client).await? {
+        let source = client.peer.remote.ip();
+        let find = |table: &Table| {
+            let host = table.matches(&name).next()?;
+            host.passthrough.clone().filter(|_| host.allows_all(source))
+        };
+        return tcp::relay(stream, &find, &client).await;
+    }
     match mode {
         Mode::Http(tls) => connection::serve(stream, tls, client).await,
-        Mode::Tcp(port) => tcp::relay(stream, port, &client).await,
+        Mode::Tcp(port) => {
+            let find = |table: &Table| table.tcp.get(&port).cloned();
+            tcp::relay(stream, &find, &client).await
+        }
     }
+}
+
+/// The server name of a TLS connection, if that host has moved to another cluster.
+async fn moved_host(stream: &TcpStream, client: &Client) -> io::Result<Option<String>> {
+    let shared = &client.shared;
+    let is_possible = client.peer.is_tls && shared.table.load().has_passthrough;
+    if !is_possible {
+        return Ok(None);
+    }
+    let name = timeout(shared.config.limits.first_request, peek_server_name(stream)).await??;
+    let table = shared.table.load();
+    let has_moved = (table.matches(&name).next()).is_some_and(|it| it.passthrough.is_some());
+    Ok(has_moved.then_some(name))
 }

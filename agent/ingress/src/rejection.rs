@@ -19,6 +19,8 @@ pub(crate) enum Rejection {
     AuthUnavailable,
     BackendTls,
     NoRoute,
+    /// Its host has moved to another cluster since the TLS handshake.
+    Misdirected,
     NoEndpoint,
     HoldOverflow,
     HoldTimeout,
@@ -38,6 +40,7 @@ impl Rejection {
             | Self::Forbidden
             | Self::BodyTooLarge
             | Self::TooManyRequests(_)
+            | Self::Misdirected
             | Self::NoRoute => Outcome::ClientError,
             Self::NoPasswords
             | Self::AuthUnavailable

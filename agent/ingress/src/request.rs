@@ -63,7 +63,8 @@ pub(crate) async fn handle(
     }
     // The rest of the body may never be read, so the client must not plan on another request.
     let is_early = upload.is_some_and(|it| !it.is_finished.load(Relaxed));
-    if is_http1 && (is_early || client.shared.is_draining.load(Relaxed)) {
+    let is_last = is_early || response.status() == StatusCode::MISDIRECTED_REQUEST;
+    if is_http1 && (is_last || client.shared.is_draining.load(Relaxed)) {
         client.stream.lingers.store(is_early, Relaxed);
         response
             .headers_mut()
@@ -110,6 +111,10 @@ async fn route(
             lower_case(origin.authority.host()),
         );
         let host = table.matches(&name).next().ok_or(Rejection::NoRoute)?;
+        if client.peer.is_tls && host.passthrough.is_some() {
+            client.misdirected.notify_one();
+            return Err(Rejection::Misdirected);
+        }
         if host.uses_acme
             && let Some(token) = path.strip_prefix(CHALLENGE_PREFIX)
         {

@@ -62,6 +62,10 @@ pub(crate) fn rejected(rejection: Rejection) -> Response<ResponseBody> {
             StatusCode::NOT_FOUND,
             "no Route matches this host and path\n",
         ),
+        Rejection::Misdirected => (
+            StatusCode::MISDIRECTED_REQUEST,
+            "this host has moved; open a new connection\n",
+        ),
         Rejection::NoEndpoint => (
             StatusCode::SERVICE_UNAVAILABLE,
             "the service has no ready endpoint\n",
@@ -126,6 +130,7 @@ pub(crate) fn into_grpc_status(response: &mut Response<ResponseBody>, message: &
         StatusCode::UNAUTHORIZED => UNAUTHENTICATED,
         StatusCode::FORBIDDEN => PERMISSION_DENIED,
         StatusCode::PAYLOAD_TOO_LARGE | StatusCode::TOO_MANY_REQUESTS => RESOURCE_EXHAUSTED,
+        StatusCode::MISDIRECTED_REQUEST => UNAVAILABLE,
         status if status.is_server_error() => UNAVAILABLE,
         _ => INTERNAL,
     };

@@ -30,6 +30,8 @@ pub(crate) struct Route {
     pub(crate) spec: Arc<RouteSpec>,
     pub(crate) rules: Vec<Arc<Rule>>,
     pub(crate) tcp: Vec<Arc<TcpRoute>>,
+    /// Where its TLS connections go, if it has moved to another cluster.
+    pub(crate) passthrough: Option<Arc<TcpRoute>>,
 }
 
 pub(crate) struct Rule {
@@ -81,31 +83,53 @@ impl Route {
                 response_headers: HeaderChanges::new(rule.response_headers.as_ref()),
                 sticky: Sticky::new(rule),
                 meter: recorder.meter(name, Protocol::Http),
-                balancer: Balancer::for_backends(
-                    &name.namespace,
-                    rule.targets(),
-                    rule.subset.as_ref(),
-                    rule.backend_tls.as_ref(),
-                    upstreams,
-                ),
+                balancer: match &spec.moved_to {
+                    Some(nodes) => Balancer::for_nodes(name, nodes, |it| it.http, upstreams),
+                    None => Balancer::for_backends(
+                        &name.namespace,
+                        rule.targets(),
+                        rule.subset.as_ref(),
+                        rule.backend_tls.as_ref(),
+                        upstreams,
+                    ),
+                },
             })
         }));
         let tcp = Vec::from_iter(spec.tcp.iter().map(|rule| {
             Arc::new(TcpRoute {
                 listen: rule.listen,
                 meter: recorder.meter(name, Protocol::Tcp),
-                balancer: Balancer::for_backends(
-                    &name.namespace,
-                    rule.targets(),
-                    rule.subset.as_ref(),
-                    None,
-                    upstreams,
-                ),
+                balancer: match &spec.moved_to {
+                    Some(nodes) => {
+                        Balancer::for_nodes(name, nodes, |_| Some(rule.listen), upstreams)
+                    }
+                    None => Balancer::for_backends(
+                        &name.namespace,
+                        rule.targets(),
+                        rule.subset.as_ref(),
+                        None,
+                        upstreams,
+                    ),
+                },
                 guard: shared.clone(),
                 proxy_protocol: rule.proxy_protocol,
             })
         }));
-        Self { spec, rules, tcp }
+        let passthrough = spec.moved_to.as_ref().map(|nodes| {
+            Arc::new(TcpRoute {
+                listen: 0,
+                meter: recorder.meter(name, Protocol::Tcp),
+                balancer: Balancer::for_nodes(name, nodes, |it| it.https, upstreams),
+                guard: None,
+                proxy_protocol: None,
+            })
+        });
+        Self {
+            spec,
+            rules,
+            tcp,
+            passthrough,
+        }
     }
 }
 

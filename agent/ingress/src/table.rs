@@ -2,6 +2,7 @@
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, HashMap};
+use std::net::IpAddr;
 use std::sync::Arc;
 
 use http::Request;
@@ -21,6 +22,7 @@ pub(crate) struct Table {
     /// A wildcard is stored without its `*`, so a lookup needs no allocation.
     hosts: HashMap<String, Host>,
     pub(crate) uses_passwords: bool,
+    pub(crate) has_passthrough: bool,
     pub(crate) tcp: BTreeMap<u16, Arc<TcpRoute>>,
 }
 
@@ -33,6 +35,8 @@ pub(crate) struct Host {
     pub(crate) pattern: String,
     pub(crate) tls_routes: Vec<ScopedName>,
     pub(crate) uses_acme: bool,
+    /// Set if it has moved to another cluster, which terminates its TLS.
+    pub(crate) passthrough: Option<Arc<TcpRoute>>,
 }
 
 /// What applies to a request.
@@ -48,7 +52,13 @@ pub(crate) struct Matched {
 impl Table {
     /// Adds a Route. Earlier ones take precedence for the same match or TCP port.
     pub(crate) fn insert(&mut self, name: &ScopedName, route: &Route) {
-        let Route { spec, rules, tcp } = route;
+        let Route {
+            spec,
+            rules,
+            tcp,
+            passthrough,
+        } = route;
+        self.has_passthrough |= passthrough.is_some();
         self.uses_passwords |= spec.accesses().any(|it| it.1.basic_auth.is_some());
         for it in tcp {
             self.tcp.entry(it.listen).or_insert_with(|| Arc::clone(it));
@@ -65,6 +75,7 @@ impl Table {
                 tls_routes: Vec::new(),
                 uses_acme: false,
                 has_guards: false,
+                passthrough: None,
             });
             // While a host moves between namespaces, the catalog can briefly have both Routes.
             if host.namespace == name.namespace {
@@ -77,6 +88,7 @@ impl Table {
                 host.tls_routes
                     .extend((spec.tls.is_some() && !spec.is_withheld()).then(|| name.clone()));
                 host.uses_acme |= spec.uses_acme();
+                host.passthrough = host.passthrough.take().or_else(|| passthrough.clone());
             }
         }
     }
@@ -96,6 +108,12 @@ impl Table {
 }
 
 impl Host {
+    /// Whether every rule allows a client. The paths in a TLS connection are not known.
+    pub(crate) fn allows_all(&self, source: IpAddr) -> bool {
+        let mut guards = self.rules.iter().filter_map(|it| it.guard.as_ref());
+        guards.all(|it| it.check_source(Some(source)).is_ok())
+    }
+
     pub(crate) fn find(&self, request: &Request<RequestBody>) -> Result<Matched, Rejection> {
         let paths = match self.has_guards {
             true => NormalPath::all(request.uri().path())?,

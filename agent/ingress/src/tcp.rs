@@ -1,4 +1,4 @@
-//! Relays a connection of a TCP route.
+//! Relays a connection of a TCP route, or a TLS connection to a host that has moved.
 //!
 //! *Guarantees*: open connections last as long as a Route allows them.
 
@@ -19,17 +19,21 @@ use crate::proxy_protocol;
 use crate::rejection::Rejection;
 use crate::rule::TcpRoute;
 use crate::shared::Shared;
+use crate::table::Table;
 use crate::telemetry::Observation;
 
 const BUFFER_BYTES: usize = 16 << 10;
 
+/// Finds the route of a connection.
+type Find<'a> = &'a (dyn Fn(&Table) -> Option<Arc<TcpRoute>> + Sync);
+
 /// Copies bytes and half-closes in both directions.
-pub(crate) async fn relay(mut front: TcpStream, port: u16, client: &Client) -> io::Result<()> {
+pub(crate) async fn relay(mut front: TcpStream, find: Find<'_>, client: &Client) -> io::Result<()> {
     if client.peer.lacks_proxy_header {
         return Err(io::Error::other("the PROXY protocol header is missing"));
     }
     let (shared, source) = (&client.shared, Some(client.peer.remote.ip()));
-    let route = shared.table.load().tcp.get(&port).cloned();
+    let route = find(&shared.table.load());
     let route = route.ok_or(io::ErrorKind::NotFound)?;
     let mut observation = Observation::default();
     observation.begin(&client.peer, &shared.config, None);
@@ -87,7 +91,7 @@ pub(crate) async fn relay(mut front: TcpStream, port: u16, client: &Client) -> i
     let copied = tokio::select! {
         // The Route may have changed while the connection was held.
         biased;
-        () = revoked(shared, port, source) => Err(io::ErrorKind::PermissionDenied.into()),
+        () = revoked(shared, find, source) => Err(io::ErrorKind::PermissionDenied.into()),
         () = client.aborted() => Err(io::ErrorKind::ConnectionAborted.into()),
         copied = copy_bidirectional_with_sizes(&mut front, &mut back, BUFFER_BYTES, BUFFER_BYTES) => copied,
     };
@@ -99,11 +103,11 @@ pub(crate) async fn relay(mut front: TcpStream, port: u16, client: &Client) -> i
     copied.map(|(_, returned)| observation.bytes = returned)
 }
 
-/// Completes when the port has no Route that allows the client.
-async fn revoked(shared: &Shared, port: u16, source: Option<IpAddr>) {
+/// Completes when no Route allows the connection any more.
+async fn revoked(shared: &Shared, find: Find<'_>, source: Option<IpAddr>) {
     let mut changes = shared.tcp.table_changed.subscribe();
     let allows =
         |route: &Arc<TcpRoute>| route.guard.iter().all(|it| it.check_source(source).is_ok());
-    let is_allowed = || shared.table.load().tcp.get(&port).is_some_and(allows);
+    let is_allowed = || find(&shared.table.load()).as_ref().is_some_and(allows);
     while is_allowed() && changes.changed().await.is_ok() {}
 }

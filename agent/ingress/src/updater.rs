@@ -10,12 +10,14 @@ use std::time::Duration;
 
 use kelson_agent_catalog::{Caller, Catalog, Changed, Ejection, Watch, is_overloaded};
 use kelson_model::discovery::{ScopedName, Service};
+use kelson_model::id::TaskId;
 use kelson_model::object::ObjectKey;
+use kelson_model::route::ROUTE;
 use kelson_model::template::Protocol;
 use tokio::task::JoinSet;
 use tokio::time::{MissedTickBehavior, interval};
 
-use crate::balancer::{Upstream, UpstreamKey};
+use crate::balancer::{PortRef, Upstream, UpstreamKey};
 use crate::dialer::Dialer;
 use crate::rule::Route;
 use crate::shared::Shared;
@@ -147,6 +149,14 @@ impl Updater {
 
     fn refresh(&self, service: &ScopedName) {
         for (key, upstream) in self.upstreams.get(service).into_iter().flatten() {
+            if let PortRef::Remote(addresses) = &key.port {
+                let route = ObjectKey::new(ROUTE, service.namespace.clone(), &service.name);
+                // Retries tell backends apart by their tasks, so these get IDs that no task has.
+                let nodes = (0..=u64::MAX).rev().zip(addresses);
+                let nodes = nodes.map(|(id, it)| ((TaskId(id), *it, *it), 0));
+                upstream.replace(&Dialer(None), &Arc::new(route), nodes);
+                continue;
+            }
             let (entry, network) = (self.catalog.service(service), self.catalog.network());
             let subset = entry
                 .iter()

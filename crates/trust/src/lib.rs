@@ -85,7 +85,7 @@ pub use secrets::{
     Plaintext, SecretError, encrypt, in_memory, on_members, path_of_open, read_passphrase,
     storage_of,
 };
-pub use server_certificate::{CertificateError, ServerCertificate, SniAcceptor};
+pub use server_certificate::{CertificateError, ServerCertificate, SniAcceptor, peek_server_name};
 pub use tls::{ClientTls, Protocol, ServerTls, explain, is_rejection};
 pub use token::{ParseTokenError, Token, hash_of, is_same_hash};
 pub use unverified::connect_unverified;

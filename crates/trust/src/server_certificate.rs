@@ -1,6 +1,7 @@
 //! TLS for public hosts: certificates from any CA, selected by server name (SNI).
 
 use std::sync::Arc;
+use std::time::Duration;
 use std::{fmt, io};
 
 use kelson_http_client::HttpStream;
@@ -8,7 +9,7 @@ use kelson_model::time::WallTime;
 use rustls::ServerConfig;
 use rustls::pki_types::pem::PemObject as _;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName};
-use rustls::server::{ClientHello, ParsedCertificate, ResolvesServerCert};
+use rustls::server::{Acceptor, ClientHello, ParsedCertificate, ResolvesServerCert};
 use rustls::sign::CertifiedKey;
 use tokio::net::TcpStream;
 use tokio_rustls::TlsAcceptor;
@@ -143,6 +144,37 @@ impl SniAcceptor {
     pub async fn accept(&self, stream: TcpStream) -> io::Result<Box<dyn HttpStream>> {
         Ok(Box::new(self.0.accept(stream).await?))
     }
+}
+
+/// Returns the lower-case server name of a client's first message, which stays unread. It is empty
+/// without SNI, or if that message is invalid. The deadline is the caller's.
+///
+/// # Errors
+/// The connection fails.
+pub async fn peek_server_name(stream: &TcpStream) -> io::Result<String> {
+    let mut buffer = vec![0; 16 << 10];
+    loop {
+        let length = stream.peek(&mut buffer).await?;
+        let name = server_name(buffer.get(..length).unwrap_or_default());
+        if name.is_some() || length == 0 || length == buffer.len() {
+            return Ok(name.unwrap_or_default());
+        }
+        // A socket with unread bytes is always readable.
+        tokio::time::sleep(Duration::from_millis(10)).await;
+    }
+}
+
+/// `None` if the message is incomplete.
+fn server_name(mut bytes: &[u8]) -> Option<String> {
+    let mut acceptor = Acceptor::default();
+    while acceptor.read_tls(&mut bytes).is_ok_and(|it| it > 0) && !bytes.is_empty() {}
+    let Ok(accepted) = acceptor.accept() else {
+        return Some(String::new());
+    };
+    accepted.map(|it| {
+        let hello = it.client_hello();
+        hello.server_name().unwrap_or_default().to_ascii_lowercase()
+    })
 }
 
 struct Resolver<F>(F);

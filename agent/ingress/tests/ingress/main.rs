@@ -6,6 +6,7 @@ mod balancing;
 mod conformance;
 mod connections;
 mod filters;
+mod moved;
 mod pacing;
 mod protocols;
 mod routing;

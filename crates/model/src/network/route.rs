@@ -362,6 +362,15 @@ impl RouteSpec {
         for (rule, original) in spec.rules.iter_mut().zip(&self.rules) {
             (rule.access, rule.timeout) = (original.access.as_ref().map(ranges), original.timeout);
         }
+        // The other cluster orders its certificate while the name still leads here.
+        spec.rules.extend(self.uses_acme().then(|| Rule {
+            path: "/.well-known/acme-challenge/".to_owned(),
+            access: Some(Access {
+                inherit: Some(false),
+                ..Access::default()
+            }),
+            ..Rule::default()
+        }));
         let listeners = self.tcp.iter().map(|it| TcpRule {
             listen: it.listen,
             ..TcpRule::default()

@@ -335,7 +335,7 @@ impl Indexer {
         let new = state
             .objects
             .get(&key)
-            .and_then(|it| state.route(it))
+            .and_then(|it| state.served_route(it))
             .map(Arc::new);
         let Catalog {
             routes, backends, ..

@@ -28,6 +28,7 @@ const MIN_INTERVAL: Duration = Duration::from_millis(200);
 const MAX_INTERVAL: Duration = Duration::from_secs(1);
 /// Keeps a command within the size of a log entry.
 const STATUSES_PER_ENTRY: usize = 50;
+const FORWARDED: &str = "its Environment has moved, and its traffic goes on to that cluster";
 
 /// Runs while this member leads; returns when the log has stopped.
 pub(crate) async fn run_routes(kernel: LeaderTerm) {
@@ -95,6 +96,14 @@ fn pass(kernel: &LeaderTerm, state: &State, jobs: &mut Jobs) -> Vec<(ObjectKey, 
                     .chain(ingresses.check_nodes())
                     .collect()
             }
+        };
+        let conditions = match state.forwarding(route) {
+            Some(_) => vec![Condition(
+                Health::Healthy,
+                "Forwarded",
+                FORWARDED.to_owned(),
+            )],
+            None => conditions,
         };
         let status = status(route.generation, conditions.into_iter());
         if status != route.status {
