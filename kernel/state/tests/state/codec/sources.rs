@@ -1,7 +1,8 @@
 //! The errors and holds of a source, with all their fields set.
 
+use kelson_model::cluster_move::{Arrival, Departure, DeparturePhase, IngressNode, Link, LinkEnd};
 use kelson_model::code::Code;
-use kelson_model::id::Index;
+use kelson_model::id::{AgentId, Index, VolumeId};
 use kelson_model::lifecycle::{Condition, Dependency, Hook, Ignored, Lifecycle};
 use kelson_model::object::{DriftPolicy, Health, PrunePolicy};
 use kelson_model::overrides::{Order, SetOverride};
@@ -9,11 +10,12 @@ use kelson_model::ownership::{Deployment, Observation, Remote};
 use kelson_model::quantity::Millis;
 use kelson_model::reason::HoldReason;
 use kelson_model::request::{AskFetch, DeclareSource, RecordFate, RemoveObject};
+use kelson_model::resources::Resources;
 use kelson_model::source::{Fault, Held, Related, Replacement};
-use kelson_state::command::{Command, OwnershipStep, RecordNotified};
+use kelson_state::command::{Admission, Command, MoveStep, OwnershipStep, RecordNotified};
 
 use super::samples::digest;
-use crate::support::world::{desired, ns, revision, service};
+use crate::support::world::{desired, label, ns, revision, service};
 
 pub(super) fn held() -> Held {
     Held {
@@ -124,6 +126,12 @@ fn ownership_steps() -> Vec<(String, OwnershipStep)> {
             cluster: "eu".to_owned(),
             epoch: 2,
             deployment,
+            ingresses: vec![IngressNode {
+                address: [192, 0, 2, 1].into(),
+                http: Some(80),
+                https: Some(443),
+                pools: vec!["edge".to_owned()],
+            }],
         }),
         message: "it runs there".to_owned(),
         is_blocked: true,
@@ -134,5 +142,64 @@ fn ownership_steps() -> Vec<(String, OwnershipStep)> {
         OwnershipStep::Claim(vec![("eu".to_owned(), Index(7))]),
         OwnershipStep::Evict(2),
     ];
-    steps.map(|it| ("Environment/prod".to_owned(), it)).to_vec()
+    let steps = steps
+        .into_iter()
+        .chain(move_steps().map(OwnershipStep::Move));
+    steps
+        .map(|it| ("Environment/prod".to_owned(), it))
+        .collect()
+}
+
+fn move_steps() -> [MoveStep; 14] {
+    let (id, why) = (Index(7), || "it has failed".to_owned());
+    let ends = vec![LinkEnd {
+        address: ("192.0.2.1".to_owned(), 20_000),
+        certificate: vec![1, 2],
+    }];
+    let link = Link {
+        attempt: Index(8),
+        ends: ends.clone(),
+    };
+    let needs = vec![(AgentId(1), Resources::default())];
+    let departure = Departure {
+        id,
+        to: "us".to_owned(),
+        phase: DeparturePhase::Released,
+        volumes: vec![label(1, 0)],
+        link: Some(link.clone()),
+        progress: (1, 2),
+        revision: Some(revision(1)),
+        notes: vec![(VolumeId(1), vec![3])],
+    };
+    let arrival = Arrival {
+        id,
+        from: "eu".to_owned(),
+        since: Index(9),
+        volumes: vec![(VolumeId(1), VolumeId(2))],
+        needs: needs.clone(),
+        link: Some(link.clone()),
+        is_prepared: true,
+    };
+    let admission = Admission {
+        id,
+        from: "eu".to_owned(),
+        volumes: vec![(label(1, 0), AgentId(1))],
+        needs,
+    };
+    [
+        MoveStep::Offer("us".to_owned()),
+        MoveStep::Start(id),
+        MoveStep::Connect(id, link),
+        MoveStep::Report(id, (1, 2)),
+        MoveStep::Stop(id, revision(1)),
+        MoveStep::Release(Box::new(arrival)),
+        MoveStep::Abort(id, why()),
+        MoveStep::EndForwarding(id),
+        MoveStep::Receive(Box::new(admission)),
+        MoveStep::Listen(id, ends),
+        MoveStep::Prepare(id),
+        MoveStep::Activate(Box::new(departure), 2),
+        MoveStep::Reject(id, why()),
+        MoveStep::Discard(id),
+    ]
 }

@@ -2,6 +2,7 @@
 
 mod accept;
 pub(crate) mod alerts;
+mod cluster_moves;
 mod confirm;
 mod declared;
 mod fleets;

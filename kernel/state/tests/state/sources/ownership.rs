@@ -32,7 +32,8 @@ fn only_the_owner_applies_revisions_and_a_typo_changes_no_owner() {
     converse(&mut eu, &mut us);
     assert_eq!((eu.role(), us.role()), (Leaving, Elsewhere));
     assert!(eu.message().contains("\"ue\" is not configured"));
-    assert!(is_refused(&mut eu) && eu.world.state.objects.contains_key(&web("").key));
+    assert!(eu.world.state.objects.contains_key(&web("").key));
+    assert!(!is_refused(&mut eu) && is_refused(&mut us));
     let stored = through_snapshot(&us.world.state);
     assert_eq!(stored.ownership(PROD), us.world.state.ownership(PROD));
     eu.assign("eu");

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use kelson_model::cluster_move::Preflight;
 use kelson_model::declared::ENVIRONMENT;
 use kelson_model::outlook::Outlook;
 use kelson_model::ownership::{ClusterRole, EarlierClusters};
@@ -64,11 +65,20 @@ impl Site {
         self.world.commit(vec![declaration], Vec::new());
     }
 
-    /// Reports as the reconciler does: the hold, and the earlier values of `cluster`.
+    /// Reports as the reconciler does: the hold, the earlier values of `cluster`, and that an
+    /// arriving revision could start.
     pub(crate) fn report_history(&mut self, names: &[&str]) {
         let observed = Some(revision(1));
         let ownership = self.world.state.ownership(PROD);
         let hold = ownership.and_then(|it| it.hold(PROD, observed.as_ref()));
+        let arriving = ownership.filter(|it| it.arrival.is_some());
+        let remote = arriving.and_then(|it| it.observation.remote.as_ref());
+        let running = remote.and_then(|it| it.deployment.applied.clone());
+        let preflight = running.map(|revision| Preflight {
+            revision,
+            obstacle: None,
+            is_failure: false,
+        });
         let earlier = EarlierClusters {
             names: names.iter().map(ToString::to_string).collect(),
             was_everywhere: false,
@@ -80,6 +90,7 @@ impl Site {
             holds: Vec::from_iter(hold),
             outlook: Outlook {
                 earlier_clusters: Some(earlier),
+                preflight,
                 ..Outlook::default()
             },
             ..SourceReport::default()
@@ -123,9 +134,14 @@ impl Site {
         self.readings.insert(other.to_owned(), reading);
     }
 
+    pub(crate) fn due_steps(&self) -> Vec<(String, OwnershipStep)> {
+        let now = WallTime(1_700_000_000_000 + self.world.now.0);
+        next_steps(&self.world.state, &self.readings, now)
+    }
+
     /// Takes the steps that are due. Returns whether there were any.
     pub(crate) fn step(&mut self) -> bool {
-        let steps = next_steps(&self.world.state, &self.readings);
+        let steps = self.due_steps();
         let is_due = !steps.is_empty();
         if is_due {
             self.world.done(update(steps));
