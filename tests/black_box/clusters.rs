@@ -1,9 +1,14 @@
 //! Two clusters on loopback that track one repository.
 
+use std::io::{Read as _, Write as _};
+use std::net::TcpStream;
+
 use kelson_testkit::processes::Signal;
 use kelson_testkit::{Cli, Dev, Look, TestRepo};
 
 use crate::cluster::{DEADLINE, text};
+use crate::images::manifest;
+use crate::volume_setup::create_secret;
 
 /// A Service that appends a line to its volume at each start, and prints the file.
 const BASE: &str = r#"apiVersion: kelson/v1
@@ -198,7 +203,7 @@ fn a_typo_or_a_cluster_that_the_owner_does_not_know_starts_no_second_copy() {
     assign("eu");
     let one = release(&repo, "one");
     wait(&eu, "prod", &one);
-    let pid = || eu.cli().running("web").unwrap()[0]["pid"].clone();
+    let pid = || eu.cli().running("Service/web").unwrap()[0]["pid"].clone();
     let before = pid();
 
     assign("ue");
@@ -218,4 +223,79 @@ fn a_typo_or_a_cluster_that_the_owner_does_not_know_starts_no_second_copy() {
     let back = repo.commit("back").unwrap();
     wait(&eu, "prod", &back);
     assert_eq!(pid(), before);
+}
+
+/// Waits until a cluster's ingress answers with a response that contains a text. Returns its body.
+fn page(dev: &Dev, expected: &str) -> String {
+    let look = |_: &Cli| {
+        let mut stream = TcpStream::connect(dev.ingress()?)?;
+        stream.write_all(b"GET /starts HTTP/1.1\r\nHost: web.test\r\nConnection: close\r\n\r\n")?;
+        let mut response = String::new();
+        stream.read_to_string(&mut response)?;
+        Ok(match response.contains(expected) {
+            true => Look::Found(response.split_once("\r\n\r\n").unwrap().1.to_owned()),
+            false => Look::NotYet(response),
+        })
+    };
+    dev.wait_for(expected, DEADLINE, look).unwrap()
+}
+
+#[test]
+fn an_environment_moves_with_its_volume_once_the_target_can_run_it() {
+    const WEB: &str = "kelson/base/web.yaml";
+    const SECRET: &str = "env: {TOKEN: {secretRef: token}}, ";
+    let (repo, eu, us) = two_clusters();
+    let server = "exec python3 -m http.server -b 127.0.0.1 -d data ${PORT}";
+    let web = BASE
+        .replace("exec sleep 9999", server)
+        .replace("run: {", &format!("run: {{{SECRET}"));
+    repo.write(WEB, web + "  ports: [{name: http}]\n").unwrap();
+    let route = "hosts: [web.test], rules: [{path: /, service: web, port: http}]";
+    repo.write("kelson/base/route.yaml", manifest("Route", "web", route))
+        .unwrap();
+    let outside = tempfile::tempdir().unwrap();
+    create_secret(eu.cli(), outside.path(), "token").unwrap();
+    let assign = |cluster: &str| {
+        let spec = format!("overlay: app, cluster: {cluster}");
+        declare(&repo, "Environment", "prod", &spec);
+    };
+    assign("eu");
+    wait(&eu, "prod", &release(&repo, "one"));
+    assert_eq!(page(&eu, "200 OK"), "one\n");
+    connect(&eu, "us", &us);
+    connect(&us, "eu", &eu);
+
+    assign("us");
+    let plan = eu.cli().ok(&["plan"]).unwrap();
+    for part in ["moves to \"us\" with 1 volume", "in \"us\", the secret"] {
+        assert!(plan.contains(part), "{plan}");
+    }
+    repo.commit("move").unwrap();
+    until(&eu, &["status"], "the secret default/token");
+    assert_eq!(
+        (page(&eu, "200 OK").as_str(), services(&us)),
+        ("one\n", vec![])
+    );
+
+    repo.edit(WEB, SECRET, "").unwrap();
+    wait(&us, "prod", &release(&repo, "two"));
+    let moved = page(&us, "two\n");
+    assert!(moved.starts_with("one\n"), "{moved}");
+    assert_eq!(
+        (page(&eu, "200 OK"), services(&eu)),
+        (moved.clone(), vec![])
+    );
+
+    until(&eu, &["status"], "--hold Forwarding");
+    let status = eu.cli().status().unwrap();
+    let mut sources = status["sources"].as_array().unwrap().iter();
+    let confirm = sources.find_map(|it| it.pointer("/held/confirm")?.as_str());
+    let arguments = Vec::from_iter(confirm.unwrap().split(' ').skip(1));
+    eu.cli().ok(&arguments).unwrap();
+    page(&eu, "404");
+
+    assign("eu");
+    wait(&eu, "prod", &repo.commit("back").unwrap());
+    assert_eq!(page(&us, "two\ntwo\n"), page(&eu, "200 OK"));
+    assert!(page(&eu, "200 OK").len() > moved.len() && services(&us).is_empty());
 }

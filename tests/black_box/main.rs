@@ -19,6 +19,7 @@ mod catalog;
 mod certificates;
 mod cluster;
 mod cluster_config;
+mod cluster_moves;
 mod clusters;
 mod command_line;
 mod compose_to_production;

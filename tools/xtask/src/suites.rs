@@ -127,7 +127,7 @@ pub(crate) const SUITES: &[Suite] = &[
     },
     Suite {
         name: "delivery",
-        about: "signs images with cosign, and follows their updates and previews on Gitea",
+        about: "signs images with cosign, follows their updates and previews on Gitea, and moves PostgreSQL between clusters",
         tests: &["::slow_delivery_"],
         prepare: |root, runner| add_tools(&["cosign", "gitea"], root, runner),
     },
