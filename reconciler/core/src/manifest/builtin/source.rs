@@ -92,7 +92,7 @@ pub(crate) fn environment_schema() -> Value {
     let mut own = json!({
         "overlay": name("Overlay to deploy."),
         "source": name("Source in this namespace that provides the repository. Default: the declaring repository."),
-        "cluster": name("The only cluster that deploys it, as named by `kelson config set cluster`. With `each.files`: the default of the instances. Default: every cluster that declares it."),
+        "cluster": name("The only cluster that deploys it, as named by `kelson config set cluster`. A change moves it there with its volumes. With `each.files`: the default of the instances. Default: every cluster that declares it."),
         "after": name("Environment in this namespace, in any cluster, where a revision must be healthy first. If omitted, tracks the latest revision."),
         "soak": {
             "description": "How long the revision must stay healthy there.",
