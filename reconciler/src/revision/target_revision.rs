@@ -58,7 +58,7 @@ pub(crate) enum TargetDecision {
     /// Apply a revision.
     Apply(Box<Target>),
     /// Keep the accepted state and report this status.
-    Hold(StatusUpdate),
+    Hold(Box<StatusUpdate>),
     /// Keep the accepted state. There is nothing to report yet.
     Wait,
 }
@@ -589,11 +589,11 @@ impl TargetSelector {
             ),
             TipState::Broken(message) => {
                 let hint = "check the repository with `git fsck`";
-                TargetDecision::Hold(StatusUpdate {
+                TargetDecision::Hold(Box::new(StatusUpdate {
                     observed,
                     errors: vec![unreadable(message.clone(), hint)],
                     ..StatusUpdate::default()
-                })
+                }))
             }
             TipState::Commit(_) => TargetDecision::Wait,
         }
@@ -653,7 +653,7 @@ impl TargetSelector {
 }
 
 fn hold_with(observed: Option<Revision>, sync: Sync, held: Held) -> TargetDecision {
-    TargetDecision::Hold(StatusUpdate::held(observed, sync, held))
+    TargetDecision::Hold(Box::new(StatusUpdate::held(observed, sync, held)))
 }
 
 fn skipped(revision: &Revision, environment: &str, obstacle: &str) -> Fault {

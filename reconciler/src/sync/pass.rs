@@ -345,7 +345,7 @@ impl Reconciler {
                 tracing::Span::current().record("revision", target.revision.short());
                 self.sync_revision(*target, record, now).await
             }
-            TargetDecision::Hold(status) => self.hold_revision(status, record, now).await,
+            TargetDecision::Hold(status) => self.hold_revision(*status, record, now).await,
             TargetDecision::Wait => {
                 self.scan_drift(record, now).await?;
                 self.enforce(record, now).await.map(drop)
