@@ -52,6 +52,10 @@ pub struct Beginning {
 /// A request that changes the cluster's state.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
+#[expect(
+    clippy::large_enum_variant,
+    reason = "requests are few and short-lived"
+)]
 pub enum Request {
     /// Stages one part of a revision's objects, without affecting running workloads.
     Stage(Stage),
