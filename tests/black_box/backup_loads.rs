@@ -117,7 +117,7 @@ fn a_dump_replaces_the_data_only_if_it_is_loaded_completely() -> Result<()> {
 }
 
 #[test]
-fn a_preview_starts_from_the_masked_backup_that_its_fleet_names() -> Result<()> {
+fn a_preview_starts_from_the_backup_that_its_fleet_names_unless_that_needs_a_mask() -> Result<()> {
     let site = Site::start()?;
     let repo = &site.0.repo;
     let backup = json!({"mask": hook("sed -i s/ada/anonymous/ data/rows")});
@@ -143,8 +143,13 @@ fn a_preview_starts_from_the_masked_backup_that_its_fleet_names() -> Result<()> 
     )?;
     repo.git(&["branch", "preview/a"])?;
     site.until_shown("status -A", "pr/a")?;
+    site.until_shown("status -A -o json", "has a `backup.mask`")?;
+    commit_object(repo, "Service", "db", service(json!({}), &["data"]))?;
+    site.0.until("the data is restored", || {
+        let read = ["exec", "db", "-n", "pr/a", "--", "cat", "data/rows"];
+        Ok(site.0.run(&read)?.stdout == "ada\n")
+    })?;
     site.ok("wait --env pr-a")?;
-    assert_eq!(site.ok("exec db -n pr/a -- cat data/rows")?, "anonymous\n");
     site.fails("exec payments -n pr/a -- cat data/rows", "No such file")
 }
 

@@ -1,14 +1,16 @@
 //! Fills the new volumes of a preview from the backups of the object that its fleet names.
 //!
-//! *Guarantees*: only that object's backups are read. A volume starts empty only if they are
-//! readable and have none for it.
+//! *Guarantees*: only that object's backups are read, and none that it requires a mask for. A
+//! volume starts empty only if they are readable and have none for it.
 
 use kelson_model::backup_spec::BACKUP_STORE;
 use kelson_model::backup_status::Backup;
 use kelson_model::id::AgentId;
 use kelson_model::object::ObjectKey;
 use kelson_model::quantity::Millis;
-use kelson_model::volume_transfer::{ChangeVolumes, RestoreQuery, RestoreVolumes, TransferPhase};
+use kelson_model::volume_transfer::{
+    BackupOrigin, ChangeVolumes, RestoreQuery, RestoreVolumes, TransferPhase,
+};
 use kelson_state::command::Command;
 use kelson_state::{Reply, State};
 
@@ -89,6 +91,14 @@ fn request(
     };
     let mut selection = select(state, key, &query, backups, false)?;
     selection.retain(|(slot, _), _| state.transfer_of(key, *slot).is_none());
+    if let Some(backup) = selection.values().find(|it| needs_mask(state, it)) {
+        return Err(format!(
+            "its volume '{}' has a `backup.mask`, and the branch's code could read the data before \
+             that runs; restore a masked copy into an object without one, and name that in \
+             `each.restoreFrom`",
+            backup.volume
+        ));
+    }
     let restored = restored_object(state, &(key.clone(), selection), None);
     Ok((!restored.volumes.is_empty()).then(|| RestoreVolumes {
         object: restored.object,
@@ -99,4 +109,19 @@ fn request(
         only_missing: true,
         dependencies: Vec::new(),
     }))
+}
+
+/// Whether the object that was backed up declares a mask, which would run in the branch's task.
+fn needs_mask(state: &State, backup: &Backup) -> bool {
+    // Whether a dump can be loaded depends on the target.
+    let files = BackupOrigin {
+        dump: None,
+        mask: Some(true),
+        ..backup.into()
+    };
+    let commands = state.restore_commands(&backup.object, &backup.volume, &files);
+    commands
+        .ok()
+        .flatten()
+        .is_some_and(|it| !it.masks.is_empty())
 }
