@@ -4,13 +4,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use kelson_model::code::Code;
-use kelson_model::declared::EACH_NAME;
+use kelson_model::declared::{EACH_NAME, Instance};
 use kelson_model::id::Revision;
 use kelson_model::object::Origin;
 use kelson_model::source::Fault;
 use kelson_model::time::WallTime;
 use kelson_reconciler_core::fleet::{
-    Branch, Fleet, pull_request_branch, pull_request_number, select_branches,
+    Branch, Fleet, SELECTED_BY, pull_request_branch, pull_request_number, select_branches,
 };
 use kelson_reconciler_core::manifest::LoadedObject;
 use kelson_reconciler_core::review::PreviewComments;
@@ -77,8 +77,17 @@ impl BranchList {
                 label: fleet.label(),
             };
             let signals = (status.starts.subscribe(), Arc::clone(changed));
-            let numbers = live.keys().copied().collect();
-            self.feed = Some(PullRequestFeed::start(forge, names, numbers, signals));
+            let labels = mirror.instances_of(source).filter_map(|(_, it)| {
+                let number = pull_request_number(it.instance.branch()?)?;
+                let label = recorded_label(fleet, &it.instance, mirror).or(fleet.label());
+                Some((number, label.unwrap_or_default().to_owned()))
+            });
+            self.feed = Some(PullRequestFeed::start(
+                forge,
+                names,
+                labels.collect(),
+                signals,
+            ));
         }
         self.forge = self.feed.as_ref()?.status();
         Some(self.forge.listed.clone()?.map(|selected| {
@@ -152,6 +161,17 @@ impl BranchList {
         Ok(std::mem::replace(&mut self.listed, listed) != self.listed)
     }
 
+    /// The label that selects the request of an instance or, if none does now, the last one.
+    fn selected_by(&self, fleet: &Fleet, instance: &Instance, mirror: &Mirror) -> Option<String> {
+        let number = pull_request_number(instance.branch()?)?;
+        let listed = self.forge.listed.as_ref();
+        let candidate = listed.and_then(|it| it.as_ref().ok()?.get(&number));
+        let label = candidate.map(|it| it.selected_by.as_str());
+        label
+            .or(recorded_label(fleet, instance, mirror))
+            .map(str::to_owned)
+    }
+
     /// Adds the instances to a fleet's desired state. Also returns when the next one expires.
     pub(crate) fn instances(
         &self,
@@ -214,7 +234,10 @@ impl BranchList {
                 .as_ref()
                 .unwrap_or(fleet)
                 .declare(instance, origin.clone());
-            let permitted = object.and_then(|it| {
+            let label = self.selected_by(fleet, instance, mirror);
+            let permitted = object.and_then(|mut it| {
+                it.labels
+                    .extend(label.map(|label| (SELECTED_BY.to_owned(), label)));
                 let denial = tenancy.object_denial(&it.key, &it.spec);
                 let denial = denial.or_else(|| tenancy.instance_denial(&it.key, &it.spec));
                 denial.map_or(Ok(it), Err)
@@ -233,6 +256,12 @@ impl BranchList {
         desired.loaded.reject(faults);
         (desired, selection.wake)
     }
+}
+
+/// The [`SELECTED_BY`] of an existing instance.
+fn recorded_label<'a>(fleet: &Fleet, instance: &Instance, mirror: &'a Mirror) -> Option<&'a str> {
+    let object = mirror.objects().get(&fleet.key_of(&instance.name))?;
+    object.labels.get(SELECTED_BY).map(String::as_str)
 }
 
 /// The time of a commit, which is fetched if the mirror lacks it.

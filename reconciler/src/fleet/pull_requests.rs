@@ -58,11 +58,12 @@ struct Shared {
 }
 
 impl PullRequestFeed {
-    /// `live` has the requests that have an instance. `changed` is notified of each new status.
+    /// `live` has the requests that have an instance, each with the label that has selected it.
+    /// `changed` is notified of each new status.
     pub(super) fn start(
         forge: ForgeAccess,
         names: PreviewComments<'_>,
-        live: BTreeSet<u64>,
+        live: BTreeMap<u64, String>,
         (fetches, changed): (watch::Receiver<()>, Arc<Notify>),
     ) -> Self {
         let shared = Arc::new(Shared {
@@ -74,10 +75,11 @@ impl PullRequestFeed {
         });
         let (comments, wanted) = watch::channel(Comments::new());
         let mut tasks = JoinSet::new();
-        tasks.spawn(run_listings(Arc::clone(&shared), live.clone(), fetches));
+        let numbers: BTreeSet<u64> = live.keys().copied().collect();
+        tasks.spawn(run_listings(Arc::clone(&shared), live, fetches));
         tasks.spawn(run_comments(
             Arc::clone(&shared),
-            live,
+            numbers,
             names.removed(),
             wanted,
         ));
@@ -143,10 +145,11 @@ async fn next_round<T>(
 
 async fn run_listings(
     shared: Arc<Shared>,
-    mut selected: BTreeSet<u64>,
+    live: BTreeMap<u64, String>,
     mut fetches: watch::Receiver<()>,
 ) {
-    let mut selector = PullRequestSelector::default();
+    let mut selected: BTreeSet<u64> = live.keys().copied().collect();
+    let mut selector = PullRequestSelector::new(live);
     let mut backoff = Backoff::new(FIRST_RETRY, MAX_RETRY);
     loop {
         let open = shared.forge.open_requests(&selected).await;

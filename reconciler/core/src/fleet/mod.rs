@@ -18,6 +18,7 @@ pub use declaration::{Fleet, assigned, set_cluster};
 pub use idle::scale_to_zero;
 pub use pattern::Pattern;
 pub use pull_requests::{
-    Candidate, OpenPullRequest, PullRequestSelector, pull_request_branch, pull_request_number,
+    Candidate, OpenPullRequest, PullRequestSelector, SELECTED_BY, pull_request_branch,
+    pull_request_number,
 };
 pub use steps::{Member, Schedule, Standing, schedule};

@@ -2,7 +2,7 @@
 //!
 //! *Guarantees*: a commit of a fork is approved only if one listing shows it without the label, and
 //! the next with it. A label therefore covers neither a later push, nor a request that was opened
-//! with it.
+//! with it. A change of the fleet's label deselects no request that has an instance.
 //!
 //! *Caveats*: listings are not stored, so a label that is added while there is no leader approves
 //! nothing.
@@ -13,6 +13,10 @@ use kelson_model::id::Revision;
 
 /// The pattern of the branch names that stand for pull requests.
 pub(super) const PATTERN: &str = "#*";
+
+/// The label of an instance's Environment that records which label has selected its request. The
+/// value is empty if its fleet had none.
+pub const SELECTED_BY: &str = "kelson.selected-by";
 
 /// The branch name that stands for a pull request.
 pub fn pull_request_branch(number: u64) -> String {
@@ -35,6 +39,17 @@ pub struct OpenPullRequest {
     pub labels: Vec<String>,
 }
 
+impl OpenPullRequest {
+    fn has_label(&self, label: &str) -> bool {
+        self.labels.iter().any(|it| it.eq_ignore_ascii_case(label))
+    }
+
+    /// Whether a fleet with this label, or without one, selects it.
+    fn matches(&self, label: Option<&str>) -> bool {
+        label.map_or(!self.is_fork, |it| self.has_label(it))
+    }
+}
+
 /// A pull request that a fleet selects.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Candidate {
@@ -42,6 +57,8 @@ pub struct Candidate {
     pub approved: Option<Revision>,
     /// For a fork: its newest commit, which may not be approved.
     pub fork_head: Option<Revision>,
+    /// The value for [`SELECTED_BY`].
+    pub selected_by: String,
 }
 
 /// What the last listing has shown of a fork.
@@ -53,19 +70,32 @@ struct Fork {
 
 /// Selects pull requests from successive listings.
 #[derive(Default)]
-pub struct PullRequestSelector(BTreeMap<u64, Fork>);
+pub struct PullRequestSelector {
+    forks: BTreeMap<u64, Fork>,
+    /// The [`SELECTED_BY`] of the requests that the current label has not selected yet.
+    earlier: BTreeMap<u64, String>,
+}
 
 impl PullRequestSelector {
-    /// Selects the requests with the label or, without one, those that are not from forks.
+    /// `earlier` has the [`SELECTED_BY`] of each existing instance, by the number of its request.
+    pub fn new(earlier: BTreeMap<u64, String>) -> Self {
+        Self {
+            forks: BTreeMap::new(),
+            earlier,
+        }
+    }
+
+    /// Selects the requests with the label or, without one, those that are not from forks. An
+    /// earlier label keeps a request selected, but approves no commit of a fork.
     pub fn select(
         &mut self,
         open: BTreeMap<u64, OpenPullRequest>,
         label: Option<&str>,
     ) -> BTreeMap<u64, Candidate> {
-        let (mut before, mut selected) = (std::mem::take(&mut self.0), BTreeMap::new());
+        let (mut before, mut selected) = (std::mem::take(&mut self.forks), BTreeMap::new());
+        let mut earlier = std::mem::take(&mut self.earlier);
         for (number, request) in open {
-            let mut labels = request.labels.iter();
-            let has_label = labels.any(|it| label.is_some_and(|own| own.eq_ignore_ascii_case(it)));
+            let has_label = label.is_some_and(|it| request.has_label(it));
             let approved = match before.remove(&number) {
                 _ if !request.is_fork => request.head.clone(),
                 Some(fork) if has_label && fork.has_label => fork.approved,
@@ -78,14 +108,25 @@ impl PullRequestSelector {
                     has_label,
                     approved: approved.clone(),
                 };
-                self.0.insert(number, fork);
+                self.forks.insert(number, fork);
             }
-            if has_label || label.is_none() && !request.is_fork {
+            if request.matches(label) {
                 let candidate = Candidate {
                     approved,
                     fork_head: request.head.filter(|_| request.is_fork),
+                    selected_by: label.unwrap_or_default().to_owned(),
                 };
                 selected.insert(number, candidate);
+            } else if let Some(own) = earlier.remove(&number)
+                && request.matches(Some(own.as_str()).filter(|it| !it.is_empty()))
+            {
+                let candidate = Candidate {
+                    approved,
+                    fork_head: None,
+                    selected_by: own.clone(),
+                };
+                selected.insert(number, candidate);
+                self.earlier.insert(number, own);
             }
         }
         selected
@@ -100,7 +141,16 @@ mod tests {
     /// The result of the last listing, where each is a head such as `a`, with `+` for the label:
     /// the approved head, `?` for none, or `-` if the request is not selected.
     fn outcome(is_fork: bool, label: Option<&str>, listings: &str) -> String {
-        let (mut selector, mut last) = (PullRequestSelector::default(), None);
+        outcome_of(PullRequestSelector::default(), is_fork, label, listings)
+    }
+
+    fn outcome_of(
+        mut selector: PullRequestSelector,
+        is_fork: bool,
+        label: Option<&str>,
+        listings: &str,
+    ) -> String {
+        let mut last = None;
         for listing in listings.split(' ') {
             let request = OpenPullRequest {
                 head: Some(listing.trim_end_matches('+').repeat(40).parse().unwrap()),
@@ -134,6 +184,24 @@ mod tests {
             );
         }
         assert_eq!(outcome(true, None, "a a+"), "-");
+    }
+
+    #[test]
+    fn an_instance_stays_while_the_label_that_has_selected_it_does() {
+        for (earlier, is_fork, label, listings, expected) in [
+            ("preview", false, Some("typo"), "a+ b+", "b"),
+            ("preview", false, Some("typo"), "a+ a", "-"),
+            ("preview", false, Some("typo"), "a+ a a+", "-"),
+            ("preview", true, Some("typo"), "a+ b+", "?"),
+            ("preview", true, None, "a+ b+", "?"),
+            ("preview", false, Some("preview"), "a", "-"),
+            ("", false, Some("preview"), "a b", "b"),
+            ("", false, Some("preview"), "a a+ a", "-"),
+        ] {
+            let selector = PullRequestSelector::new([(7, earlier.to_owned())].into());
+            let found = outcome_of(selector, is_fork, label, listings);
+            assert_eq!(found, expected, "{earlier} {label:?} {listings}");
+        }
     }
 
     #[test]
