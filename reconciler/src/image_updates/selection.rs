@@ -23,6 +23,8 @@ use crate::source::GitSource;
 
 /// How many of the highest tags are tried for one with a signature.
 const MAX_CANDIDATES: usize = 5;
+/// How many pull secrets are tried. A registry may lock out a client with many failed logins.
+const MAX_CREDENTIALS: usize = 5;
 
 /// An entry with `track`, and the workloads that it applies to.
 pub(super) struct Entry<'a> {
@@ -78,7 +80,7 @@ impl Check<'_> {
         &self,
         entry: &Entry<'_>,
     ) -> Result<Option<ImageReference>, Blocked> {
-        let Some(user) = entry.users.first() else {
+        let Some(&first) = entry.users.first() else {
             return Err(Blocked::new(
                 "no workload of this cluster has it from this overlay",
                 "deploy the overlay with a tag that exists; its pull secret is used for tracking",
@@ -90,6 +92,7 @@ impl Check<'_> {
                 "set git.branch, or remove `track`",
             ));
         }
+        let (user, tags) = self.list_tags(first, &entry.users).await?;
         let (namespace, current) = (&user.object.namespace, entry.current());
         let query = |image: &ImageReference| ImageQuery {
             image: image.to_string(),
@@ -97,8 +100,6 @@ impl Check<'_> {
         };
         let (name, rules) = (current.name.as_str(), key_rules(&entry.users));
         let failed = |delay: Delay| registry_error(user, delay);
-        let listing = self.ask(name, self.port.tags(namespace, &user.query));
-        let tags = listing.await.map_err(failed)?;
         let candidates = entry.image.policy.candidates(&tags, tag_of(&current));
         let mut candidates = candidates.map_err(|why| Blocked::new(&why, why.hint()))?;
         candidates.truncate(MAX_CANDIDATES);
@@ -135,6 +136,33 @@ impl Check<'_> {
             )),
             None => Ok(None),
         }
+    }
+
+    /// The tags, and the first workload whose credentials can list them. If none can, the error is
+    /// that of `first`.
+    async fn list_tags<'u>(
+        &self,
+        first: &'u ImageUser,
+        users: &[&'u ImageUser],
+    ) -> Result<(&'u ImageUser, Vec<String>), Blocked> {
+        let refusal = match self.tags_for(first).await {
+            Ok(tags) => return Ok((first, tags)),
+            Err(delay) if delay.is_failure => delay,
+            Err(delay) => return Err(registry_error(first, delay)),
+        };
+        for user in other_credentials(first, users) {
+            match self.tags_for(user).await {
+                Ok(tags) => return Ok((user, tags)),
+                Err(delay) if delay.is_failure => {}
+                Err(delay) => return Err(registry_error(user, delay)),
+            }
+        }
+        Err(registry_error(first, refusal))
+    }
+
+    async fn tags_for(&self, user: &ImageUser) -> Result<Vec<String>, Delay> {
+        let listing = self.port.tags(&user.object.namespace, &user.query);
+        self.ask(&user.query.image, listing).await
     }
 
     async fn refuse_withdrawn(
@@ -187,6 +215,21 @@ impl Check<'_> {
             delay
         })
     }
+}
+
+/// One workload for each pull secret other than that of `first`. Those without one come last, and
+/// count once per namespace, on which the cluster's credentials depend.
+fn other_credentials<'a>(first: &'a ImageUser, users: &[&'a ImageUser]) -> Vec<&'a ImageUser> {
+    let identity = |it: &'a ImageUser| {
+        let namespace = it.query.secret.is_none().then_some(&it.object.namespace);
+        (&it.query, namespace)
+    };
+    let mut seen = BTreeSet::from([identity(first)]);
+    let mut others = users.to_vec();
+    others.retain(|it| seen.insert(identity(it)));
+    others.sort_by_key(|it| it.query.secret.is_none());
+    others.truncate(MAX_CREDENTIALS - 1);
+    others
 }
 
 fn key_rules(users: &[&ImageUser]) -> Vec<KeyRule> {

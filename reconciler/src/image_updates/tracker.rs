@@ -292,7 +292,7 @@ fn entries_of<'a>(overlays: &'a OverlayIndex, users: &'a [ImageUser]) -> Vec<Ent
                     && files.is_some_and(|it| it.contains(overlay.path.as_str()))
             });
             let mut users = Vec::from_iter(own);
-            // The first one's credentials are used, so prefer the overlay's own environment.
+            // Their credentials are tried in this order, so prefer the overlay's own environment.
             users.sort_by_key(|it| it.overlay.as_ref() != Some(&overlay.name));
             entries.push(Entry {
                 overlay,

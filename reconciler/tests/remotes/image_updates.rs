@@ -39,6 +39,15 @@ async fn the_highest_tag_in_the_range_is_committed_once_with_its_digest() {
 }
 
 #[tokio::test]
+async fn a_rejected_pull_secret_does_not_stop_tracking_while_another_works() {
+    let tracking = Tracking::start(RANGE).await;
+    tracking.port.world.lock().rejected_users = 30;
+    tracking.checked().await;
+    tracking.push("1.5.0", "1.5.0");
+    tracking.commits("1.5.0").await;
+}
+
+#[tokio::test]
 async fn a_tag_that_moves_gets_its_new_digest() {
     let tracking = Tracking::start(r"pattern: '1\.4\.0'").await;
     tracking.push("1.4.0", "rebuilt");

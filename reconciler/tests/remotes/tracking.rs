@@ -1,4 +1,4 @@
-//! The image updater on a real repository, with a scripted registry and one workload.
+//! The image updater on a real repository, with a scripted registry and scripted workloads.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -46,6 +46,8 @@ pub(crate) struct World {
     pub(crate) tags: BTreeMap<&'static str, &'static str>,
     pub(crate) unsigned: BTreeSet<&'static str>,
     pub(crate) failure: Option<RegistryFailure>,
+    /// How many other workloads come first, and share a pull secret that the registry rejects.
+    pub(crate) rejected_users: usize,
     pub(crate) listings: usize,
     pub(crate) searches: usize,
     pub(crate) versions: Vec<ImageReference>,
@@ -68,7 +70,7 @@ impl ImageUpdatePort for Port {
         assert_eq!(*names, BTreeSet::from([IMAGE]));
         let mut world = self.world.lock();
         world.searches += 1;
-        vec![ImageUser {
+        let user = ImageUser {
             object: ObjectKey::new("Service", "staging".parse().unwrap(), "web"),
             overlay: Some("staging".to_owned()),
             applied: world.applied.clone(),
@@ -79,7 +81,12 @@ impl ImageUpdatePort for Port {
             },
             key_rules: Vec::new(),
             versions: world.versions.clone(),
-        }]
+        };
+        let mut rejected = user.clone();
+        rejected.query.secret = Some("revoked".to_owned());
+        let mut users = vec![rejected; world.rejected_users];
+        users.push(user);
+        users
     }
 
     fn write_access(&self) -> Result<WriteAccess, Blocked> {
@@ -90,7 +97,14 @@ impl ImageUpdatePort for Port {
         })
     }
 
-    fn tags<'a>(&'a self, _: &'a Namespace, _: &'a ImageQuery) -> RegistryAnswer<'a, Vec<String>> {
+    fn tags<'a>(
+        &'a self,
+        _: &'a Namespace,
+        query: &'a ImageQuery,
+    ) -> RegistryAnswer<'a, Vec<String>> {
+        if query.secret.is_some() {
+            return answer(Err(Delay::failure("access denied").into()));
+        }
         Box::pin(async {
             let mut world = self.world.lock();
             world.listings += 1;
@@ -104,6 +118,7 @@ impl ImageUpdatePort for Port {
         _: &'a Namespace,
         query: &'a ImageQuery,
     ) -> RegistryAnswer<'a, Digest> {
+        assert_eq!(query.secret, None);
         let tag = query.image.parse::<ImageReference>().unwrap().tag.unwrap();
         let content = *self.world.lock().tags.get(tag.as_str()).unwrap();
         answer(Ok(Digest::of(content.as_bytes())))
