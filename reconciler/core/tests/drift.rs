@@ -14,7 +14,7 @@ use kelson_model::spec::Spec;
 use kelson_model::task::{CheckState, Exit, StopReason, TaskState};
 use kelson_model::time::WallTime;
 use kelson_reconciler_core::drift::{ScanInput, ScanResult, scan};
-use kelson_reconciler_core::manifest::{LoadedCommit, manifest_patch};
+use kelson_reconciler_core::manifest::{LoadedCommit, edited_manifest, unified_diff};
 use kelson_reconciler_core::observed::{ObservedObject, ObservedTask};
 use kelson_reconciler_core::plan::{PlanContext, StepKind};
 use proptest::prelude::*;
@@ -636,7 +636,8 @@ fn a_patch_skips_a_value_that_it_cannot_write_on_its_own() {
                 command: &c a\n    env: {C: *c}\n    args:\n      - b\n      - |\n        c\n";
     let loaded = load_commit(&[("web.yaml", text.as_bytes())]);
     let values = ["command", "args/0", "args/1"].map(|it| (format!("/spec/run/{it}"), json!("z")));
-    let (patch, skipped) = manifest_patch(first_of(&loaded), text, values.to_vec());
+    let (edited, skipped) = edited_manifest(first_of(&loaded), text, values.to_vec());
+    let patch = unified_diff("web.yaml", text, &edited);
     assert_eq!(skipped, [values[0].clone()]);
     let edit = "-      - b\n-      - |\n-        c\n+      - \"z\"\n+      - \"z\"\n";
     assert!(patch.ends_with(edit), "{patch}");

@@ -35,6 +35,7 @@ mod limits;
 mod listing;
 mod location;
 mod object_id;
+mod patch;
 mod path;
 mod remotes;
 mod repository;
@@ -60,6 +61,7 @@ pub use listing::{
 pub(crate) use location::open_within;
 pub use location::{ManifestLocation, open_repository};
 pub use object_id::{BlobId, ParseObjectIdError};
+pub use patch::file_patch;
 pub use repository::READABLE_FORMATS;
 pub(crate) use skipped::{Search, skipped_files, skipped_manifests};
 pub use uncommitted::{Change, Uncommitted};

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use kelson_model::code::Code;
 use kelson_reconciler::source::{GitSource, ManifestSource};
 use kelson_reconciler::{Components, check_tree, compile_kinds};
-use kelson_reconciler_core::manifest::amended;
+use kelson_reconciler_core::manifest::amended_text;
 use serde_json::json;
 
 use crate::support::*;
@@ -225,11 +225,9 @@ fn a_manual_change_is_adopted_into_the_overlay_and_not_into_its_base() {
     let object = desired.loaded.objects.first().unwrap();
     let mut live = object.desired.spec.value();
     live["instances"] = 7.into();
-    let diff = amended(object, &instance("a", ""), live, &["/spec/instances"]).unwrap();
-    assert!(
-        diff.contains("apps/a.yaml") && diff.contains("instances: 7"),
-        "{diff}"
-    );
+    let text = amended_text(object, &instance("a", ""), live, &["/spec/instances"]).unwrap();
+    assert!(object.overlay().unwrap().ends_with("apps/a.yaml"));
+    assert!(text.contains("instances: 7"), "{text}");
 }
 
 #[test]

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use kelson_model::code::Code;
 use kelson_model::id::Digest;
 use kelson_reconciler::DesiredState;
-use kelson_reconciler_core::manifest::{FieldEdits, amended};
+use kelson_reconciler_core::manifest::{FieldEdits, amended_text, unified_diff};
 use serde_json::{Value, json};
 
 use crate::support::*;
@@ -338,12 +338,13 @@ fn a_manual_change_becomes_the_last_patch_however_the_overlay_is_written() {
             "/spec/instances /spec/ports/0 /spec/run/args/1 /spec/run/env/A /spec/run/env/B";
         let fields: Vec<&str> = fields.split(' ').collect();
         let object = before.loaded.objects.first().unwrap();
-        let diff = amended(object, &over, live.clone(), &fields).unwrap();
+        let text = amended_text(object, &over, live.clone(), &fields).unwrap();
+        let diff = unified_diff(object.overlay().unwrap(), &over, &text);
         assert!(diff.contains("/spec/run/args/1"), "{diff}");
-        assert_eq!(amended(object, &over, live.clone(), &["/spec"]), None);
+        assert_eq!(amended_text(object, &over, live.clone(), &["/spec"]), None);
         let mut naming = live.clone();
         naming["run"]["env"]["B"] = json!("$(vars.b)");
-        assert_eq!(amended(object, &over, naming, &fields), None);
+        assert_eq!(amended_text(object, &over, naming, &fields), None);
         repo.write("diff", &diff);
         repo.git(&["apply", "diff"]);
         assert_eq!(specs(&repo.load(Some("prod"))), wanted, "{diff}");
@@ -356,7 +357,7 @@ fn a_manual_change_becomes_the_last_patch_however_the_overlay_is_written() {
             assert!(edits.set(object, &memory), "{over}");
             spec["resources"]["memory"] = json!("48Mi");
         }
-        let diff = edits.patch(object.overlay().unwrap());
+        let diff = unified_diff(object.overlay().unwrap(), &over, edits.text());
         repo.write("diff", &diff);
         repo.git(&["apply", "diff"]);
         assert_eq!(specs(&repo.load(Some("prod"))), wanted, "{diff}");

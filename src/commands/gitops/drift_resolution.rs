@@ -10,8 +10,8 @@ use kelson_model::object::ObjectKey;
 use kelson_model::report::{DriftReport, ObjectStatus};
 use kelson_model::request::{RemoveObject, Request, SetField};
 use kelson_model::view::{List, ObjectView};
-use kelson_reconciler::source::{ManifestSource as _, WorkTree};
-use kelson_reconciler_core::manifest::{amended, manifest_patch};
+use kelson_reconciler::source::{ManifestSource as _, WorkTree, file_patch};
+use kelson_reconciler_core::manifest::{amended_text, decode_text, edited_manifest};
 use serde_json::{Value, json};
 
 use super::overrides::blocking_override;
@@ -153,25 +153,22 @@ async fn accept(client: &Client, key: &ObjectKey, context: &Context) -> Result<E
         .overlay()
         .unwrap_or(object.desired.origin.file.as_str());
     let bytes = tree.read_at(file)?.bytes;
-    if bytes.contains(&0) {
-        let message = format!("{file} is UTF-16, which git cannot patch");
-        return Err(refused(message, &wanted).into());
-    }
-    let text = String::from_utf8_lossy(&bytes);
-    let patch = if object.overlay().is_some() {
+    let text = decode_text(&bytes)?;
+    let edited = if object.overlay().is_some() {
         let pointers: Vec<&str> = fields.iter().map(|it| it.path.as_str()).collect();
         let message = format!("cannot add the manual change to the patches in {file}");
-        amended(object, &text, view.spec.value(), &pointers)
+        amended_text(object, &text, view.spec.value(), &pointers)
             .ok_or_else(|| refused(message, &wanted))?
     } else {
-        let (patch, left) = manifest_patch(object, &text, wanted);
+        let (edited, left) = edited_manifest(object, &text, wanted);
         if !left.is_empty() {
             let message =
                 format!("{file} does not define all the changed fields as literal values");
             return Err(refused(message, &left).into());
         }
-        patch
+        edited
     };
+    let patch = file_patch(file, &bytes, &edited)?;
     print(
         context.format(),
         &json!({"file": file, "patch": patch}),

@@ -8,8 +8,8 @@ use clap::Args;
 use kelson_api_client::Client;
 use kelson_model::object::ObjectKey;
 use kelson_model::quantity::{Bytes, MilliCpus, Millis};
-use kelson_reconciler::source::{ManifestSource as _, WorkTree};
-use kelson_reconciler_core::manifest::{FieldEdits, LoadedObject};
+use kelson_reconciler::source::{ManifestSource as _, WorkTree, file_patch};
+use kelson_reconciler_core::manifest::{FieldEdits, LoadedObject, decode_text};
 use kelson_telemetry::recommendation::{Recommendation, Recommendations, RequestAdvice};
 use serde_json::{Value, json};
 
@@ -46,10 +46,10 @@ pub(super) struct RecommendFlags {
     min_history: Millis,
 }
 
-/// The edits by file, and why the other workloads have none.
+/// Each file's content and edits, and why the other workloads have none.
 #[derive(Default)]
 struct Patch {
-    files: BTreeMap<String, FieldEdits>,
+    files: BTreeMap<String, (Vec<u8>, FieldEdits)>,
     skipped: BTreeMap<ObjectKey, String>,
 }
 
@@ -77,7 +77,10 @@ pub(super) async fn run(
     } else {
         Patch::build(client, &changed).await?
     };
-    let patch: String = files.iter().map(|(file, it)| it.patch(file)).collect();
+    let mut patch = String::new();
+    for (file, (original, edits)) in &files {
+        patch.push_str(&file_patch(file, original, edits.text())?);
+    }
     let unpatched = Vec::from_iter(
         skipped
             .iter()
@@ -149,17 +152,12 @@ impl Patch {
             templates.iter().all(|it| is_deployed(&document, it)),
             "its requests in {file} differ from the cluster's; commit or pull first"
         );
-        let edits = match self.files.entry(file.to_owned()) {
+        let (_, edits) = match self.files.entry(file.to_owned()) {
             Entry::Occupied(known) => known.into_mut(),
             Entry::Vacant(new) => {
                 let bytes = tree.read_at(file)?.bytes;
-                ensure!(
-                    !bytes.contains(&0),
-                    "{file} is UTF-16, which git cannot patch"
-                );
-                new.insert(FieldEdits::new(
-                    String::from_utf8_lossy(&bytes).into_owned(),
-                ))
+                let edits = FieldEdits::new(decode_text(&bytes)?.into_owned());
+                new.insert((bytes.to_vec(), edits))
             }
         };
         let values = Vec::from_iter(templates.iter().flat_map(|it| fields(it)));

@@ -1,4 +1,4 @@
-//! Builds a patch that writes manual changes back to a manifest.
+//! Writes manual changes back to a manifest, and shows an edit as a patch.
 
 use serde_json::Value;
 use similar::TextDiff;
@@ -6,9 +6,9 @@ use similar::TextDiff;
 use super::loading::commit::LoadedObject;
 use super::yaml::editor::{Editor, Placement};
 
-/// Returns a unified diff that sets each value at its JSON pointer in the object's file, and the
+/// Sets each value at its JSON pointer in the object's file. Returns the new content, and the
 /// values that were skipped because the file lacks them, or has them in an anchor.
-pub fn manifest_patch(
+pub fn edited_manifest(
     object: &LoadedObject,
     text: &str,
     values: Vec<(String, Value)>,
@@ -30,14 +30,11 @@ pub fn manifest_patch(
             None => skipped.push((pointer, value)),
         }
     }
-    (
-        unified_diff(&object.desired.origin.file, text, &edited),
-        skipped,
-    )
+    (edited, skipped)
 }
 
 /// A diff between two versions of a file, in the format of `git apply`.
-pub(super) fn unified_diff(file: &str, before: &str, after: &str) -> String {
+pub fn unified_diff(file: &str, before: &str, after: &str) -> String {
     let diff = TextDiff::from_lines(before, after);
     let mut diff = diff.unified_diff();
     let patch = diff.header(&format!("a/{file}"), &format!("b/{file}"));

@@ -2,7 +2,6 @@
 
 use serde_json::json;
 
-use super::drift_patch::unified_diff;
 use super::loading::commit::LoadedObject;
 use super::overlay::amended_text;
 use super::yaml::editor::{Editor, Placement};
@@ -33,9 +32,9 @@ impl FieldEdits {
         true
     }
 
-    /// The edits in the format of `git apply`; empty if there are none.
-    pub fn patch(&self, file: &str) -> String {
-        unified_diff(file, &self.original, &self.edited)
+    /// The content with all edits.
+    pub fn text(&self) -> &str {
+        &self.edited
     }
 
     fn in_overlay(&self, object: &LoadedObject, values: &[(String, String)]) -> Option<String> {

@@ -44,7 +44,7 @@ pub use diagnostics::rejected::rejected;
 pub use diagnostics::route_backends::missing_backends;
 pub use diagnostics::suggestions::{Suggestion, nearest};
 pub use diagnostics::warnings::{commit_warnings, object_warnings};
-pub use drift_patch::manifest_patch;
+pub use drift_patch::{edited_manifest, unified_diff};
 pub use field_edits::FieldEdits;
 pub use loading::commit::{
     Checker, LoadedCommit, LoadedObject, ManifestFile, ParseCache, UnreadableFile, diagnostic_at,
@@ -61,7 +61,7 @@ pub use loading::referenced_files::ReferencedFiles;
 pub use loading::resolve::{FileReference, resolve};
 pub use overlay::{
     Bindings, InstanceFile, Layout, ManifestListing, ManifestTree, OVERLAY, OverlaySelector,
-    Parameters, Percentage, amended, is_within,
+    Parameters, Percentage, amended_text, is_within,
 };
 pub use overlay::{ImageEditError, ImageReference, ImageReferenceError, image_name, set_image};
 pub use overlay::{NoTag, OverlayImages, TagPolicy, TrackedImage};

@@ -8,7 +8,6 @@ use std::collections::BTreeSet;
 use serde_json::{Value, json};
 
 use super::variables::VARIABLE_PREFIX;
-use crate::manifest::drift_patch::unified_diff;
 use crate::manifest::loading::commit::LoadedObject;
 use crate::manifest::pointer;
 use crate::manifest::yaml::editor::Editor;
@@ -17,21 +16,10 @@ use crate::manifest::yaml::parse::read_value;
 /// A patch type, `merge` or `json`, and its body.
 type Change = (&'static str, Value);
 
-/// A unified diff for the file of [`LoadedObject::overlay`], whose content is `text`, that sets the
-/// fields at `pointers` to their values in the specification `live`. Returns `None` if no safe edit
-/// exists.
-pub fn amended(
-    object: &LoadedObject,
-    text: &str,
-    live: Value,
-    pointers: &[&str],
-) -> Option<String> {
-    let after = amended_text(object, text, live, pointers)?;
-    Some(unified_diff(object.overlay()?, text, &after))
-}
-
-/// Like [`amended`], but returns the new content of the file.
-pub(crate) fn amended_text(
+/// Edits the file of [`LoadedObject::overlay`], whose content is `text`, to set the fields at
+/// `pointers` to their values in the specification `live`. Returns the new content, or `None` if no
+/// safe edit exists.
+pub fn amended_text(
     object: &LoadedObject,
     text: &str,
     live: Value,

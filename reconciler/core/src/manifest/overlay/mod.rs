@@ -30,8 +30,7 @@ mod tag_policy;
 mod variable_uses;
 mod variables;
 
-pub use amend::amended;
-pub(crate) use amend::amended_text;
+pub use amend::amended_text;
 pub use bases::{ManifestListing, ManifestTree, is_within};
 pub use contribution::Layout;
 pub(crate) use contribution::{Contribution, Contributions, UsageMark};
