@@ -292,7 +292,16 @@ fn with_scripted(kind: &str) {
     track(&listening, &format!("file://{}", repo.path().display()), "");
     scenario(&mut listening, &*forge, &repo, Listening::ring);
 
+    // A fleet without a label selects no fork, but keeps the one that it has.
     let dev = &listening.cluster.dev;
+    repo.git(&["switch", "-q", "main"]).unwrap();
+    commit_fleet(&repo, "pullRequests: {forge: forge}");
+    forge.set_label(OWN, false);
+    forge.requests.lock().get_mut(&OWN).unwrap().is_closed = false;
+    listening.ring();
+    serves(dev, OWN, "second-of-own");
+    serves(dev, FORK, "second-of-fork");
+
     forge.close(FORK);
     *forge.outage.lock() = Some(Response::status(429).header("Retry-After", "600"));
     listening.ring();
