@@ -99,7 +99,8 @@ impl PreviewComments<'_> {
         let (commit, label) = (head.short(), self.quoted_label().unwrap_or_default());
         format!(
             "\nCommit `{commit}` is from a fork, and needs a maintainer's approval. Review it, \
-             remove the label {label}, wait for this comment to change, and add the label again.\n"
+             remove the label {label}, wait for this comment to change, and add the label again. \
+             That deletes the data of an existing preview.\n"
         )
     }
 
@@ -152,6 +153,7 @@ mod tests {
         assert!(failed.contains("- <http://7.example.org>\n"), "{failed}");
         assert_eq!(failed.matches("\n```").count(), 2, "{failed}");
         let waiting = comments.absent(Some("\n/merge")) + &comments.unapproved(&revision);
+        assert!(waiting.contains("deletes the data"), "{waiting}");
         for text in [failed, waiting, comments.removed()] {
             let marker = "<!-- kelson preview Environment/pr -->";
             assert_eq!(marker_of(&text), Some(marker));
