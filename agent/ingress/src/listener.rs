@@ -71,20 +71,8 @@ async fn serve(
     let mut stream = TcpStream::from_std(stream?)?;
     configure(&stream)?;
     let config = &shared.config;
-    let header = match config
-        .proxy_protocol
-        .iter()
-        .any(|it| it.contains(&peer.ip().to_canonical()))
-    {
-        true => {
-            timeout(
-                config.limits.first_request,
-                proxy_protocol::read(&mut stream),
-            )
-            .await??
-        }
-        false => Header::Local,
-    };
+    let is_tls = matches!(mode, Mode::Http(Some(_)));
+    let (header, moved_host) = read_header(&mut stream, peer, is_tls, &shared).await?;
     let ends = match header {
         Header::Proxied(peer, local) => [peer, local],
         Header::Local | Header::Missing => [peer, stream.local_addr()?],
@@ -95,7 +83,8 @@ async fn serve(
         local,
         address: HeaderValue::try_from(peer.ip().to_string()).map_err(io::Error::other)?,
         lacks_proxy_header: matches!(header, Header::Missing),
-        is_tls: matches!(mode, Mode::Http(Some(_))),
+        is_tls,
+        moved_host,
         is_trusted: config
             .trusted_proxies
             .iter()
@@ -110,25 +99,51 @@ async fn serve(
         misdirected: Notify::new(),
         _permit: permit,
     });
-    if let Some(name) = moved_host(&stream, &client).await? {
+    if let Some((name, pattern)) = passed_through(&stream, &client).await? {
         let source = client.peer.remote.ip();
         let find = |table: &Table| {
             let host = table.matches(&name).next()?;
+            let host = Some(host).filter(|it| it.pattern == pattern)?;
             host.passthrough.clone().filter(|_| host.allows_all(source))
         };
-        return tcp::relay(stream, &find, &client).await;
+        return tcp::relay(stream, &find, Some(pattern.as_str()), &client).await;
     }
     match mode {
         Mode::Http(tls) => connection::serve(stream, tls, client).await,
         Mode::Tcp(port) => {
             let find = |table: &Table| table.tcp.get(&port).cloned();
-            tcp::relay(stream, &find, &client).await
+            tcp::relay(stream, &find, None, &client).await
         }
     }
 }
 
-/// The server name of a TLS connection, if that host has moved to another cluster.
-async fn moved_host(stream: &TcpStream, client: &Client) -> io::Result<Option<String>> {
+/// Reads the PROXY protocol header that a peer must send, or that of a forwarded TLS connection.
+/// Anyone may send the latter: its host only restricts, and its addresses need a trusted proxy.
+async fn read_header(
+    stream: &mut TcpStream,
+    peer: SocketAddr,
+    is_tls: bool,
+    shared: &Shared,
+) -> io::Result<(Header, Option<String>)> {
+    let (config, peer) = (&shared.config, peer.ip().to_canonical());
+    let limit = config.limits.first_request;
+    if config.proxy_protocol.iter().any(|it| it.contains(&peer)) {
+        return timeout(limit, proxy_protocol::read(stream)).await?;
+    }
+    if !is_tls {
+        return Ok((Header::Local, None));
+    }
+    let (header, host) = timeout(limit, proxy_protocol::read_forwarded(stream)).await??;
+    let is_trusted = config.trusted_proxies.iter().any(|it| it.contains(&peer));
+    Ok((if is_trusted { header } else { Header::Local }, host))
+}
+
+/// The server name of a TLS connection and the host that matches it, if that has moved to another
+/// cluster.
+async fn passed_through(
+    stream: &TcpStream,
+    client: &Client,
+) -> io::Result<Option<(String, String)>> {
     let shared = &client.shared;
     let is_possible = client.peer.is_tls && shared.table.load().has_passthrough;
     if !is_possible {
@@ -136,6 +151,10 @@ async fn moved_host(stream: &TcpStream, client: &Client) -> io::Result<Option<St
     }
     let name = timeout(shared.config.limits.first_request, peek_server_name(stream)).await??;
     let table = shared.table.load();
-    let has_moved = (table.matches(&name).next()).is_some_and(|it| it.passthrough.is_some());
-    Ok(has_moved.then_some(name))
+    let host = table.matches(&name).next();
+    let moved = host.filter(|it| it.passthrough.is_some());
+    let pattern = moved.map(|it| it.pattern.clone());
+    let only = client.peer.moved_host.as_ref();
+    let pattern = pattern.filter(|it| only.is_none_or(|only| only == it));
+    Ok(pattern.map(|it| (name, it)))
 }

@@ -14,4 +14,6 @@ pub(crate) struct Peer {
     pub(crate) lacks_proxy_header: bool,
     pub(crate) is_tls: bool,
     pub(crate) is_trusted: bool,
+    /// The only host that it may request, because another cluster has admitted it to that one.
+    pub(crate) moved_host: Option<String>,
 }

@@ -15,6 +15,10 @@ const PROXY: u8 = 0x21;
 const OTHER_FAMILIES: [u8; 5] = [0x00, 0x12, 0x22, 0x31, 0x32];
 const TCP4: u8 = 0x11;
 const TCP6: u8 = 0x21;
+/// The extension with which another cluster's ingress names the host that it forwards. Its type is
+/// of the custom range, which cloud load balancers also use, so its value has a prefix.
+const MOVED_HOST: u8 = 0xE7;
+const MOVED_PREFIX: &[u8] = b"kelson:";
 
 /// How a connection starts.
 #[derive(Clone, Copy)]
@@ -26,16 +30,30 @@ pub(crate) enum Header {
     Missing,
 }
 
+/// A header, with the host of [`encode_forwarded`] if it has one.
+type Parsed = (Header, Option<String>);
+
 /// Consumes the header and nothing after it.
-pub(crate) async fn read(stream: &mut TcpStream) -> io::Result<Header> {
+pub(crate) async fn read(stream: &mut TcpStream) -> io::Result<Parsed> {
     let mut first = [0];
     stream.peek(&mut first).await?;
     let header = match &first {
-        b"P" => parse_line(&read_line(stream).await?),
+        b"P" => parse_line(&read_line(stream).await?).map(|it| (it, None)),
         b"\r" => read_binary(stream).await?,
-        _ => Some(Header::Missing),
+        _ => Some((Header::Missing, None)),
     };
     header.ok_or_else(|| io::Error::other("the PROXY protocol header is invalid"))
+}
+
+/// Consumes the header of [`encode_forwarded`], if a TLS connection starts with one.
+pub(crate) async fn read_forwarded(stream: &mut TcpStream) -> io::Result<Parsed> {
+    let mut first = [0];
+    stream.peek(&mut first).await?;
+    if &first != b"\r" {
+        return Ok((Header::Local, None));
+    }
+    let header = read_binary(stream).await?.filter(|it| it.1.is_some());
+    header.ok_or_else(|| io::Error::other("a PROXY protocol header is not expected"))
 }
 
 async fn read_line(stream: &mut TcpStream) -> io::Result<Vec<u8>> {
@@ -69,23 +87,36 @@ fn parse_line(line: &[u8]) -> Option<Header> {
     }
 }
 
-async fn read_binary(stream: &mut TcpStream) -> io::Result<Option<Header>> {
+async fn read_binary(stream: &mut TcpStream) -> io::Result<Option<Parsed>> {
     let mut head = [0; 16];
     stream.read_exact(&mut head).await?;
     let [signature @ .., command, family, high, low] = head;
     if signature != SIGNATURE {
         return Ok(None);
     }
-    // Extensions follow the addresses, and are skipped.
     let mut rest = vec![0; u16::from_be_bytes([high, low]).into()];
     stream.read_exact(&mut rest).await?;
-    Ok(match (command, family) {
+    let header = match (command, family) {
         (LOCAL, _) => Some(Header::Local),
         (PROXY, _) if OTHER_FAMILIES.contains(&family) => Some(Header::Local),
         (PROXY, TCP4) => parse_addresses::<4>(&rest),
         (PROXY, TCP6) => parse_addresses::<16>(&rest),
         _ => None,
-    })
+    };
+    let extensions = match family {
+        TCP4 => rest.get(12..),
+        TCP6 => rest.get(36..),
+        _ => None,
+    };
+    Ok(header.map(|it| (it, extensions.and_then(parse_moved_host))))
+}
+
+/// An ingress sends no other extension. Those of other senders are skipped.
+fn parse_moved_host(extensions: &[u8]) -> Option<String> {
+    let [MOVED_HOST, _, _, value @ ..] = extensions else {
+        return None;
+    };
+    String::from_utf8(value.strip_prefix(MOVED_PREFIX)?.to_vec()).ok()
 }
 
 fn parse_addresses<const N: usize>(bytes: &[u8]) -> Option<Header>
@@ -133,4 +164,18 @@ pub(crate) fn encode(version: ProxyProtocol, from: SocketAddr, to: SocketAddr) -
     }
     header.extend([from, to].iter().flat_map(|it| it.port().to_be_bytes()));
     header
+}
+
+/// The header of a TLS connection that is passed on to the cluster to which `host` has moved.
+pub(crate) fn encode_forwarded(from: SocketAddr, to: SocketAddr, host: &str) -> Vec<u8> {
+    let sized = |bytes: &[u8]| {
+        let length = u16::try_from(bytes.len()).unwrap_or(u16::MAX);
+        [length.to_be_bytes().as_slice(), bytes].concat()
+    };
+    let plain = encode(ProxyProtocol::V2, from, to);
+    let (head, addresses) = (plain.get(..14), plain.get(16..));
+    let mut body = addresses.unwrap_or_default().to_vec();
+    body.push(MOVED_HOST);
+    body.extend(sized(&[MOVED_PREFIX, host.as_bytes()].concat()));
+    [head.unwrap_or_default(), sized(&body).as_slice()].concat()
 }

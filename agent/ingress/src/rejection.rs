@@ -19,7 +19,7 @@ pub(crate) enum Rejection {
     AuthUnavailable,
     BackendTls,
     NoRoute,
-    /// Its host has moved to another cluster since the TLS handshake.
+    /// Its host has moved since the TLS handshake, or is not the one that it was forwarded for.
     Misdirected,
     NoEndpoint,
     HoldOverflow,

@@ -27,8 +27,8 @@ use crate::{filters, headers, path};
 /// The path at which load balancers check an ingress, for any host.
 pub const HEALTH_PATH: &str = "/.kelson/health";
 const CHALLENGE_PREFIX: &str = "/.well-known/acme-challenge/";
-/// A request ID, `Via` and three forwarding headers.
-const ADDED_HEADERS: usize = 5;
+/// A request ID, `Via` and four forwarding headers.
+const ADDED_HEADERS: usize = 6;
 
 pub(crate) async fn handle(
     mut request: Request<RequestBody>,
@@ -91,6 +91,7 @@ async fn route(
     request: &mut Request<RequestBody>,
     exchange: &mut Exchange,
 ) -> Result<Response<ResponseBody>, Rejection> {
+    let forwarded_for = request.headers_mut().remove(headers::MOVED_HOST);
     let (client, path) = (&exchange.client, request.uri().path());
     // Before validation, because many load balancers send no Host.
     if path == HEALTH_PATH {
@@ -105,12 +106,19 @@ async fn route(
         is_https: headers::is_https(request.headers(), &client.peer),
         source: headers::source(request.headers(), &client.peer, trusted),
     };
-    let matched = {
+    let (matched, moved_host) = {
         let (table, name) = (
             client.shared.table.load(),
             lower_case(origin.authority.host()),
         );
-        let host = table.matches(&name).next().ok_or(Rejection::NoRoute)?;
+        let host = table.matches(&name).next();
+        // A forwarded client has the old ingress's address, which other hosts may allow.
+        let admitted = client.peer.moved_host.as_deref().map(str::as_bytes);
+        let admitted = admitted.or(forwarded_for.as_ref().map(HeaderValue::as_bytes));
+        if admitted.is_some_and(|only| host.is_none_or(|it| it.pattern.as_bytes() != only)) {
+            return Err(Rejection::Misdirected);
+        }
+        let host = host.ok_or(Rejection::NoRoute)?;
         if client.peer.is_tls && host.passthrough.is_some() {
             client.misdirected.notify_one();
             return Err(Rejection::Misdirected);
@@ -133,10 +141,20 @@ async fn route(
         {
             return redirect_to_https(&origin.authority, request.uri(), client);
         }
-        matched
+        let moved = host.passthrough.is_some();
+        let moved = moved.then(|| HeaderValue::from_str(&host.pattern));
+        (matched, moved.transpose().map_err(|_| Rejection::BadHost)?)
     };
     let mut cookies = Vec::new();
-    let response = serve(request, &matched, &origin, &mut cookies, exchange).await;
+    let response = serve(
+        request,
+        &matched,
+        moved_host,
+        &origin,
+        &mut cookies,
+        exchange,
+    )
+    .await;
     let mut response = response.unwrap_or_else(|it| reject(it, exchange));
     exchange.observation.intend(&matched.rule.balancer);
     // Before the rule's filter, which can remove it.
@@ -166,6 +184,7 @@ fn enforces_https(table: &Table, name: &str, client: &Client) -> bool {
 async fn serve(
     request: &mut Request<RequestBody>,
     matched: &Matched,
+    moved_host: Option<HeaderValue>,
     origin: &Origin,
     cookies: &mut Vec<HeaderValue>,
     exchange: &mut Exchange,
@@ -201,6 +220,11 @@ async fn serve(
         .as_ref()
         .and_then(|it| it.backend(request.headers(), &rule.balancer));
     hop.translate_request(request, rule, &exchange.interim)?;
+    // After the hop-by-hop headers are removed, among which a client could name it.
+    if let Some(host) = moved_host {
+        let added = request.headers_mut().try_insert(headers::MOVED_HOST, host);
+        added.map_err(|_| Rejection::BadHost)?;
+    }
     let forward = Forward {
         balancer: &rule.balancer,
         preferred: session.as_ref(),

@@ -64,7 +64,7 @@ pub(crate) fn rejected(rejection: Rejection) -> Response<ResponseBody> {
         ),
         Rejection::Misdirected => (
             StatusCode::MISDIRECTED_REQUEST,
-            "this host has moved; open a new connection\n",
+            "this connection does not serve this host; open a new one\n",
         ),
         Rejection::NoEndpoint => (
             StatusCode::SERVICE_UNAVAILABLE,

@@ -27,8 +27,13 @@ const BUFFER_BYTES: usize = 16 << 10;
 /// Finds the route of a connection.
 type Find<'a> = &'a (dyn Fn(&Table) -> Option<Arc<TcpRoute>> + Sync);
 
-/// Copies bytes and half-closes in both directions.
-pub(crate) async fn relay(mut front: TcpStream, find: Find<'_>, client: &Client) -> io::Result<()> {
+/// Copies bytes and half-closes in both directions. `moved_host` is that of a TLS connection.
+pub(crate) async fn relay(
+    mut front: TcpStream,
+    find: Find<'_>,
+    moved_host: Option<&str>,
+    client: &Client,
+) -> io::Result<()> {
     if client.peer.lacks_proxy_header {
         return Err(io::Error::other("the PROXY protocol header is missing"));
     }
@@ -80,13 +85,13 @@ pub(crate) async fn relay(mut front: TcpStream, find: Find<'_>, client: &Client)
         .finish()
         .unwrap_or_else(|| backend.meter.begin(Some(backend.task)));
     observation.establish(None);
-    if let Some(version) = route.proxy_protocol {
-        back.write_all(&proxy_protocol::encode(
-            version,
-            client.peer.remote,
-            client.peer.local,
-        ))
-        .await?;
+    let (from, to) = (client.peer.remote, client.peer.local);
+    if let Some(host) = moved_host {
+        back.write_all(&proxy_protocol::encode_forwarded(from, to, host))
+            .await?;
+    } else if let Some(version) = route.proxy_protocol {
+        back.write_all(&proxy_protocol::encode(version, from, to))
+            .await?;
     }
     let copied = tokio::select! {
         // The Route may have changed while the connection was held.
