@@ -23,6 +23,7 @@ use crate::api::package_port::{InstallReport, InstallRequest, InstalledPackages,
 use crate::api::rollback_warnings::WithWarnings;
 use crate::api::router::Route;
 use crate::api::{handlers, lists, summaries, telemetry};
+use crate::network::ingress::CERTIFICATES_PATH;
 
 const BINARY: &str = "application/octet-stream";
 const CHILDREN: &str = "children:boolean";
@@ -237,6 +238,14 @@ fn gitops() -> Vec<Route> {
         download(REPORT_PATH, "Report to another cluster", "application/json")
             .to(handlers::clusters::report)
             .on_leader(),
+        download(
+            CERTIFICATES_PATH,
+            "Encrypt certificates for the target of a move",
+            "application/json",
+        )
+        .query("source!")
+        .to(handlers::cluster_moves::certificates)
+        .on_leader(),
         get::<Option<MovePreview>>(MOVE_PATH, "Preview the move of an Environment")
             .query("source! to!")
             .to(handlers::cluster_moves::departure)

@@ -15,6 +15,7 @@ use serde_json::json;
 use super::support::{
     curl, eventually, has_clients, https, output, route, self_signed, settle, shows,
 };
+use crate::images::manifest;
 
 /// The TLS listeners of two agents in the ingress pool, and of one that only claims to be.
 const NODES: [&str; 3] = ["127.0.0.1:443", "127.0.0.2:443", "127.0.0.3:443"];
@@ -50,6 +51,20 @@ fn pebble(package: &Package, folder: &Path, validity_seconds: u32) -> Result<Ser
     Ok(server)
 }
 
+/// Resolves every name to 127.0.0.2.
+fn dns_server(package: &Package) -> Result<Server> {
+    let server = command(package.file("usr/bin/pebble-challtestsrv"))
+        .args([
+            "-dns01=127.0.0.1:8053",
+            "-management=127.0.0.1:8055",
+            "-defaultIPv4=127.0.0.2",
+        ])
+        .args(["-defaultIPv6=", "-http01=", "-https01=", "-tlsalpn01="])
+        .spawn()
+        .map(Server)?;
+    Ok(server)
+}
+
 fn served_certificate(node: &str) -> Result<String> {
     let text = output(command("openssl").args([
         "s_client",
@@ -76,15 +91,7 @@ fn certificates_are_ordered_shared_renewed_and_served_without_the_kernel() -> Re
         self_signed(folder.path(), "ca", "IP:127.0.0.1")?,
         folder.path().join("root.pem"),
     );
-    let _dns = command(package.file("usr/bin/pebble-challtestsrv"))
-        .args([
-            "-dns01=127.0.0.1:8053",
-            "-management=127.0.0.1:8055",
-            "-defaultIPv4=127.0.0.2",
-        ])
-        .args(["-defaultIPv6=", "-http01=", "-https01=", "-tlsalpn01="])
-        .spawn()
-        .map(Server)?;
+    let _dns = dns_server(&package)?;
     let short_lived = pebble(&package, folder.path(), 12)?;
     repo.write(
         "web.yaml",
@@ -220,5 +227,74 @@ fn certificates_are_ordered_shared_renewed_and_served_without_the_kernel() -> Re
     )?;
     shows("untrusted certificate", || why("Route/renamed"))?;
     assert_eq!(served_certificate(NODES[2])?, lasting);
+    Ok(())
+}
+
+#[test]
+fn a_moved_environment_keeps_its_certificate_while_the_ca_is_down() -> Result<()> {
+    let Some(package) = Package::find("pebble")?.filter(|_| has_clients() && containers::enter())
+    else {
+        return Ok(());
+    };
+    let (repo, folder) = (TestRepo::init()?, tempfile::tempdir()?);
+    let ca = self_signed(folder.path(), "ca", "IP:127.0.0.1")?;
+    let (_dns, issuer) = (
+        dns_server(&package)?,
+        pebble(&package, folder.path(), 3600)?,
+    );
+    let (root, token) = (folder.path().join("root.pem"), folder.path().join("token"));
+    let web = service("web").namespace("shop").text("hello").instances(1);
+    repo.write("kelson/base/web.yaml", web.yaml())?;
+    let shop = route("shop", "shop", "hosts: [shop.test], tls: {acme: true}");
+    repo.write("kelson/base/route.yaml", shop)?;
+    repo.write(
+        "kelson/app.yaml",
+        manifest("Overlay", "app", "bases: [base]"),
+    )?;
+    let acme = json!({"directory": "https://127.0.0.1:14000/dir", "acceptTerms": true, "ca": fs::read_to_string(&ca)?});
+    let pool = format!("ingress: {}", json!({"agents": ["agt_1"], "acme": acme}));
+    repo.write("kelson/pool.yaml", manifest("AgentPool", "edge", &pool))?;
+    let assign = |cluster: &str| {
+        let spec = format!("overlay: app, cluster: {cluster}");
+        repo.commit_file(
+            "kelson/prod.yaml",
+            manifest("Environment", "prod", &spec),
+            cluster,
+        )
+    };
+    assign("eu")?;
+    let mut clusters = Vec::new();
+    for (name, node) in [("eu", NODES[1]), ("us", NODES[2])] {
+        let mut members = Members::following(repo.path(), 1)?;
+        members.join_agent(&[
+            "--ingress",
+            &node.replace(":443", ":80"),
+            "--ingress-tls",
+            node,
+        ])?;
+        members
+            .cli()
+            .ok(&["config", "set", "cluster", name, "self=true"])?;
+        clusters.push((name, members));
+    }
+    for ((own, members), (name, other)) in clusters.iter().zip(clusters.iter().rev()) {
+        fs::write(
+            &token,
+            other.token(&["--role", "reader", "--name", own, "-A"])?,
+        )?;
+        let url = format!("url=https://{}", other.address(0)?);
+        let token = format!("token=@{}", token.display());
+        members
+            .cli()
+            .ok(&["config", "set", "cluster", name, &url, &token])?;
+    }
+    shows("hello", || https(NODES[1], &root))?;
+    let before = served_certificate(NODES[1])?;
+
+    drop(issuer);
+    assign("us")?;
+    shows("hello", || https(NODES[2], &root))?;
+    shows("hello", || https(NODES[1], &root))?;
+    assert_eq!(served_certificate(NODES[2])?, before);
     Ok(())
 }

@@ -135,6 +135,7 @@ const ROUTES: &[Route] = &[
     route("/v1/sources", READER, Scope::Namespace),
     route("/v1/clusters", READER, Scope::Cluster),
     route("/v1/clusters/report", READER, Scope::Cluster),
+    route("/v1/clusters/certificates", READER, Scope::Cluster),
     route("/v1/drift", READER, Scope::Namespace),
     route("/v1/events", READER, Scope::MaybeObject),
     route("/v1/objects", READER, Scope::Namespace),

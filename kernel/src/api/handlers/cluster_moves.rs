@@ -1,4 +1,5 @@
 //! Previews the move of an Environment. Its owner lists its needs, and the target what it lacks.
+//! During the move, the owner also serves its certificates.
 
 use std::collections::BTreeSet;
 
@@ -15,6 +16,7 @@ use crate::api::http::{HttpError, HttpResult, QueryParams, offload, reply};
 use crate::api::read_consistency::{self, ReadConsistency};
 use crate::configuration::clusters::ClusterClient;
 use crate::handle::kernel::Kernel;
+use crate::network::ingress::export_certificates;
 
 /// Maximum number of secrets that one request has decrypted.
 const MAX_SECRETS: usize = 256;
@@ -99,4 +101,16 @@ pub(crate) async fn arrival(Shared(kernel): Shared<Kernel>, body: Bytes) -> Http
         reply(preview(&needs, lacks))
     })
     .await
+}
+
+/// Only the cluster that the Environment is moving to can decrypt the answer.
+pub(crate) async fn certificates(
+    Shared(kernel): Shared<Kernel>,
+    params: QueryParams,
+) -> HttpResult {
+    let Some(source) = params.source.as_deref() else {
+        return Err(HttpError::bad_request("`source` is required"));
+    };
+    let all = export_certificates(&kernel, source).await;
+    reply(all.map_err(HttpError::unavailable)?)
 }

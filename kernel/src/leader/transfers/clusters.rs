@@ -14,7 +14,7 @@ use std::time::Duration;
 
 use futures_util::future::try_join_all;
 use kelson_backoff::Backoff;
-use kelson_model::cluster_move::{Departure, DeparturePhase, Link, LinkEnd};
+use kelson_model::cluster_move::{Arrival, Departure, DeparturePhase, Link, LinkEnd};
 use kelson_model::id::{Index, VolumeId};
 use kelson_model::quantity::Bytes;
 use kelson_model::volume_transfer::{TransferOrder, TransferReport};
@@ -32,6 +32,7 @@ use super::driver::{Outcome, REPORT_INTERVAL, ended, shrink};
 use super::fill::{Copier, Side, receive_order, unexpected};
 use crate::handle::leader_term::LeaderTerm;
 use crate::handle::throttled_watch::ThrottledWatch;
+use crate::network::ingress::import_certificates;
 
 /// How many attempts in a row may fail, which takes about two minutes.
 const MAX_FAILURES: u32 = 32;
@@ -293,7 +294,11 @@ impl Mover {
         };
         has_phase(&[DeparturePhase::Copying, DeparturePhase::Stopping]).await?;
         let arrival = || self.leader.state().ownership(source)?.arrival.clone();
-        let volumes = arrival().ok_or_else(ended)?.volumes;
+        let Arrival { from, volumes, .. } = arrival().ok_or_else(ended)?;
+        let imported = import_certificates(&self.leader, source, &from).await;
+        imported.map_err(|why| {
+            StreamError::unavailable(format!("cannot copy its certificates: {why}"))
+        })?;
         let opening = volumes.iter().map(|it| self.open_receiver(it.1));
         let opened = try_join_all(Vec::from_iter(opening)).await?;
         let (receivers, ends): (Vec<Side>, Vec<LinkEnd>) = opened.into_iter().flatten().unzip();

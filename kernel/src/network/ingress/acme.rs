@@ -32,6 +32,8 @@ const PROPAGATION: Duration = Duration::from_secs(1);
 const REREGISTRATION: Duration = Duration::from_secs(5);
 /// Lets the cluster keys reach a new member before a record counts as lost.
 const KEY_ARRIVAL: Duration = Duration::from_secs(30);
+/// The prefix of [`secret_source`].
+pub(super) const SECRET_SOURCE: &str = "secret:";
 const UNTRUSTED: &str = "the CA issued an untrusted certificate, so the trusted one keeps \
     serving; use a production `acme.directory`, or set `acme.ca` for a private CA";
 
@@ -241,7 +243,7 @@ impl Order {
 
 /// Stands for the CA in the record of a certificate from a secret.
 pub(super) fn secret_source(digest: &Digest) -> String {
-    format!("secret:{digest}")
+    format!("{SECRET_SOURCE}{digest}")
 }
 
 /// Copies a valid certificate from a secret, so that nodes still get it after a bad rotation.
@@ -325,7 +327,11 @@ pub(super) async fn decrypt(
     kernel.open_secret_file(&secret_name(owner), file).await
 }
 
-async fn encrypt(owner: &ObjectKey, value: &[u8], recipient: String) -> Result<String, String> {
+pub(super) async fn encrypt(
+    owner: &ObjectKey,
+    value: &[u8],
+    recipient: String,
+) -> Result<String, String> {
     let (name, value) = (
         secret_name(owner),
         Plaintext::new(value.to_vec()).map_err(message)?,

@@ -69,6 +69,14 @@ fn pass(kernel: &LeaderTerm, state: &State, jobs: &mut Jobs) -> Vec<(ObjectKey, 
     {
         let conditions = match RouteSpec::from_spec(&route.spec) {
             Err(why) => vec![Condition(Health::Degraded, "Invalid", why)],
+            // Its challenges go to the other cluster too, so a renewal could only fail.
+            Ok(_) if state.forwarding(route).is_some() => {
+                vec![Condition(
+                    Health::Healthy,
+                    "Forwarded",
+                    FORWARDED.to_owned(),
+                )]
+            }
             Ok(spec) => {
                 let checked = (
                     certificates.check(key, &spec),
@@ -96,14 +104,6 @@ fn pass(kernel: &LeaderTerm, state: &State, jobs: &mut Jobs) -> Vec<(ObjectKey, 
                     .chain(ingresses.check_nodes())
                     .collect()
             }
-        };
-        let conditions = match state.forwarding(route) {
-            Some(_) => vec![Condition(
-                Health::Healthy,
-                "Forwarded",
-                FORWARDED.to_owned(),
-            )],
-            None => conditions,
         };
         let status = status(route.generation, conditions.into_iter());
         if status != route.status {

@@ -7,6 +7,7 @@
 
 mod acme;
 mod backends;
+mod certificate_handover;
 mod certificates;
 mod condition;
 mod controller;
@@ -19,6 +20,9 @@ mod renewal;
 mod route_view;
 mod tls_key_delivery;
 
+pub(crate) use certificate_handover::{
+    CERTIFICATES_PATH, export_certificates, import_certificates,
+};
 pub(crate) use controller::run_routes;
 pub(crate) use passwords::password_changes;
 pub(crate) use route_view::{IngressNode, RouteView};
