@@ -5,6 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use kelson_model::backup_spec::BACKUP_STORE;
 use kelson_model::cluster_move::Inventory;
 use kelson_model::declared::is_for_reconciler;
 use kelson_model::id::{AgentId, Index};
@@ -89,6 +90,8 @@ pub fn fit(state: &State, source: &str, inventory: &Inventory) -> Result<Fit, Ve
         fit = place_volumes(&mut scratch, &inventory.volumes, &mut lacks);
         lacks.extend(unplaced_tasks(&scratch, inventory, &fit));
         lacks.extend(exceeded_quotas(state, &scratch, inventory));
+        lacks.extend(unusable_stores(&scratch, inventory));
+        lacks.extend(missing_issuer(&scratch, inventory));
     }
     lacks.dedup();
     lacks.truncate(MAX_OBSTACLES);
@@ -113,6 +116,38 @@ fn unhandled_kinds(state: &State, inventory: &Inventory) -> Vec<String> {
         (!is_handled).then(|| format!("none of its frameworks handles the kind {}", key.kind))
     });
     lacks.collect()
+}
+
+/// Describes the volumes whose backups would end. A store that moves too is the same in both.
+fn unusable_stores(scratch: &State, inventory: &Inventory) -> Vec<String> {
+    let lacks = inventory.volumes.iter().filter_map(|label| {
+        let object = &label.object;
+        let name = scratch.backup_spec(object, &label.name)?.store;
+        let key = ObjectKey::new(BACKUP_STORE, object.namespace.clone(), &name);
+        let moves_too = inventory.objects.iter().any(|it| it.key == key);
+        let why = match scratch.backup_store(&object.namespace, &name) {
+            Ok(store) => (store.read_only && !moves_too).then(|| format!("{key} is read-only"))?,
+            Err(why) => why,
+        };
+        Some(format!("{object} would not be backed up: {why}"))
+    });
+    lacks.collect()
+}
+
+/// Describes a Route whose certificate could not be renewed.
+fn missing_issuer(scratch: &State, inventory: &Inventory) -> Option<String> {
+    let mut ingresses = scratch.ingress_pools().filter_map(|it| it.1.ingress);
+    if ingresses.any(|it| it.acme.is_some()) {
+        return None;
+    }
+    let keys = inventory.objects.iter().map(|it| &it.key);
+    let route = keys
+        .filter_map(|it| scratch.objects.get(it))
+        .find(|it| scratch.route(it).is_some_and(|it| it.uses_acme()))?;
+    Some(format!(
+        "it has no ACME CA for {}; set `spec.ingress.acme` in an AgentPool",
+        route.key
+    ))
 }
 
 /// A copy of the state in which the objects exist.

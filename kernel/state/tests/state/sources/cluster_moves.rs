@@ -5,15 +5,17 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use kelson_model::cluster_move::DeparturePhase;
 use kelson_model::id::{AgentId, TaskId, VolumeId};
-use kelson_model::object::ObjectKey;
+use kelson_model::object::{DesiredObject, ObjectKey};
 use kelson_model::ownership::{ClusterRole, Ownership};
 use kelson_model::task::TaskState;
 use kelson_model::volume::VolumeRole;
-use kelson_state::clusters::{Reading, departure_of, ready_revision, target_of};
+use kelson_state::clusters::{Reading, departure_of, fit, inventory, ready_revision, target_of};
 use kelson_state::command::{MoveStep, OwnershipStep};
+use serde_json::json;
 
 use crate::support::clusters::{PROD, Site, converse, eu_and_us, update};
-use crate::support::world::{desired, launch, service_in, spec, through_snapshot, with_volume};
+use crate::support::sources::accept;
+use crate::support::world::{desired, launch, ns, service_in, spec, through_snapshot, with_volume};
 
 const SEEDS: u64 = 60;
 const EVENTS: u64 = 600;
@@ -366,4 +368,28 @@ fn a_target_without_capacity_leaves_it_running_and_says_what_it_lacks() {
         eu.site.message()
     );
     assert!(us.ownership().arrival.is_none() && !eu.ownership().is_stopped());
+}
+
+fn store(is_read_only: bool) -> DesiredObject {
+    let spec =
+        json!({"url": "file:///mnt", "password": {"secretRef": "key"}, "readOnly": is_read_only});
+    desired(&ObjectKey::new("BackupStore", ns("shop"), "offsite"), spec)
+}
+
+#[test]
+fn a_move_waits_for_a_target_that_can_back_it_up() {
+    let mut model = Model::new();
+    let [eu, us] = model.clusters.each_mut().map(|it| &mut it.site.world);
+    let mut backed_up = with_volume(spec("db", 1), 1);
+    backed_up["volumes"][0]["backup"] = json!({"store": "offsite"});
+    eu.commit(vec![store(false)], Vec::new());
+    accept(eu, PROD, vec![desired(&db(), backed_up)]);
+    let needs = inventory(&eu.state, PROD);
+    let lacks = fit(&us.state, PROD, &needs).unwrap_err().concat();
+    assert!(lacks.contains("is not declared"), "{lacks}");
+    us.commit(vec![store(true)], Vec::new());
+    let lacks = fit(&us.state, PROD, &needs).unwrap_err().concat();
+    assert!(lacks.contains("is read-only"), "{lacks}");
+    us.commit(vec![store(false)], Vec::new());
+    fit(&us.state, PROD, &needs).unwrap();
 }
