@@ -179,7 +179,7 @@ pub(crate) fn select(
             backups.sort_by_cached_key(|it| {
                 let store = ObjectKey::new(BACKUP_STORE, it.object.namespace.clone(), &it.store);
                 (
-                    state.backup_origin_rank(&store, &it.cluster),
+                    state.restore_origin_rank(key, &store, &it.cluster),
                     !it.unverified,
                     it.time.0,
                 )

@@ -230,6 +230,21 @@ impl State {
             .position(|it| it == cluster)
     }
 
+    /// The same for a restore of the object `key`. All clusters rank alike once its Environment has
+    /// changed its owner, because this cluster's backups may be from before it ran elsewhere.
+    pub fn restore_origin_rank(
+        &self,
+        key: &ObjectKey,
+        store: &ObjectKey,
+        cluster: &str,
+    ) -> Option<usize> {
+        let source = self.objects.get(key).and_then(|it| it.source.as_deref());
+        let ownership = source.and_then(|it| self.ownership(it));
+        let has_moved = ownership.is_some_and(|it| it.epoch > 1);
+        self.backup_origin_rank(store, cluster)
+            .filter(|_| !has_moved)
+    }
+
     /// Whether a backup of `owner` is of the object `key`, possibly from before its `movedFrom`.
     pub fn owns_backup(&self, key: &ObjectKey, owner: &ObjectKey) -> bool {
         let former = || self.objects.get(key)?.lifecycle.previous_key(key);

@@ -393,3 +393,19 @@ fn a_move_waits_for_a_target_that_can_back_it_up() {
     us.commit(vec![store(false)], Vec::new());
     fit(&us.state, PROD, &needs).unwrap();
 }
+
+#[test]
+fn a_restore_prefers_its_own_cluster_only_until_the_environment_has_moved() {
+    let prefers_own = |model: &Model| {
+        let state = &model.clusters[0].site.world.state;
+        let rank = |cluster: &str| state.restore_origin_rank(&db(), &store(false).key, cluster);
+        rank(&state.cluster) > rank("other")
+    };
+    let mut model = Model::new();
+    assert!(prefers_own(&model));
+    for named in ["us", "eu"] {
+        model.named = named;
+        model.heal().unwrap();
+    }
+    assert!(!prefers_own(&model));
+}
