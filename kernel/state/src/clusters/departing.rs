@@ -54,6 +54,12 @@ impl Environment<'_> {
             );
             return observe(self.confirmable(Confirmation::Evict, message));
         }
+        if state.own_cluster().is_none() {
+            return observe(blocked(format!(
+                "it cannot move to \"{to}\" while this cluster has no name; run `kelson config set \
+                 cluster NAME self=true` with the name that it has there"
+            )));
+        }
         if let Some(why) = state.departure_obstacle(source) {
             return observe(blocked(format!("it cannot move to \"{to}\": {why}")));
         }

@@ -8,7 +8,7 @@ use kelson_model::overrides::{Automatic, Order, SetOverride};
 use kelson_model::ownership::ClusterRole::{Claiming, Elsewhere, Leaving, Owner};
 use kelson_model::request::RecordFate;
 use kelson_model::task::TaskState;
-use kelson_state::command::{Command, OwnershipStep};
+use kelson_state::command::{Command, OwnershipStep, SetConfig};
 use kelson_state::report::explain_promotion;
 use serde_json::json;
 
@@ -162,4 +162,22 @@ fn a_cluster_has_one_name() {
         eu.world.refused(entry("us", "self")).code,
         Code::ConfigRefused
     );
+}
+
+#[test]
+fn a_cluster_without_a_name_asks_for_one_before_a_move() {
+    let (mut eu, mut us) = eu_and_us();
+    accept(&mut eu.world, PROD, vec![web("one")]);
+    let key = "cluster/eu".to_owned();
+    let replaces = Some(eu.world.state.config[&key].version);
+    eu.world.done(Command::SetConfig(SetConfig {
+        key,
+        replaces,
+        content: None,
+    }));
+    eu.assign("us");
+    us.assign("us");
+    converse(&mut eu, &mut us);
+    assert!(eu.message().contains("has no name"), "{}", eu.message());
+    assert_eq!(eu.world.state.ownership(PROD).unwrap().departure, None);
 }
