@@ -10,6 +10,7 @@ use axum::http::{HeaderValue, Method, Request, header};
 use kelson_model::config::{ConfigKind, ConfigValues};
 use kelson_model::object::is_valid_name;
 use kelson_model::ownership::{ClusterReport, REPORT_PATH, SELF_FIELD};
+use kelson_state::clusters::misnamed;
 use kelson_trust::{Addresses, ClientTls, Dialer, HttpClient, Protocol, Redactor, Token};
 use serde::de::DeserializeOwned;
 use tokio::time::timeout;
@@ -104,7 +105,7 @@ impl ClusterClient {
                  token=`",
                 self.name
             )),
-            Some(name) if *name != self.name => Err(format!("it calls itself \"{name:.63}\"")),
+            Some(name) if *name != self.name => Err(misnamed(name)),
             Some(_) | None => Ok(report),
         }
     }

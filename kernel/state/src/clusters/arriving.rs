@@ -3,7 +3,7 @@
 use kelson_model::cluster_move::{Arrival, Departure, DeparturePhase};
 use kelson_model::ownership::{ClusterRole, Confirmation, EnvironmentReport, Observation};
 
-use super::environment::{Environment, Readings, blocked, observe, report_in, waiting};
+use super::environment::{Environment, Readings, blocked, misnamed, observe, report_in, waiting};
 use super::fit::fit;
 use crate::command::{MoveStep, OwnershipStep};
 use crate::lifecycle::arrival::{Admission, key_obstacle, may_activate};
@@ -61,6 +61,9 @@ impl Environment<'_> {
             let is_new = self.ownership.observation.message.is_empty();
             return observe(waiting(message)).filter(|_| is_new);
         };
+        if let Some(why) = self.hidden_owner() {
+            return self.claim_if_confirmed(Confirmation::Takeover, format!("{why}; {TAKEOVER}"));
+        }
         if let Some((name, why)) = required
             .iter()
             .find_map(|it| Some((it, self.silence(it)??)))
@@ -78,6 +81,26 @@ impl Environment<'_> {
         let answered = self.readings.iter().filter(|it| it.1.answer.is_ok());
         let answered = answered.map(|(name, it)| (name.clone(), it.began));
         Some(OwnershipStep::Claim(answered.collect()))
+    }
+
+    /// Why it may have an owner although no report names one.
+    fn hidden_owner(&self) -> Option<String> {
+        let twin = self.state.own_cluster().map(misnamed);
+        let is_twin = |error: &String| Some(error) == twin.as_ref();
+        let mut readings = self.readings.iter();
+        if let Some((name, _)) = readings.find(|it| it.1.answer.as_ref().is_err_and(is_twin)) {
+            return Some(format!(
+                "the cluster at the `url` of \"{name}\" has the same name as this one, and may run \
+                 it; rename one of them"
+            ));
+        }
+        let (witness, _) = self
+            .reports()
+            .find(|it| it.1.deployment.applied.is_some())?;
+        Some(format!(
+            "\"{witness}\" sees it run in a cluster that this one cannot read, or that has the same \
+             name"
+        ))
     }
 
     fn awaiting_offer(&self, owner: &str, report: &EnvironmentReport) -> Option<OwnershipStep> {

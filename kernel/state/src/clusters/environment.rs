@@ -25,6 +25,11 @@ pub struct Reading {
 /// The readings of the configured clusters, by name. One that was not tried yet has none.
 pub type Readings = BTreeMap<String, Reading>;
 
+/// The error of a reading whose cluster has another name than its entry.
+pub fn misnamed(name: &str) -> String {
+    format!("it calls itself \"{name:.63}\"")
+}
+
 /// What a cluster has last reported about an Environment.
 pub(super) fn report_in<'a>(
     readings: &'a Readings,

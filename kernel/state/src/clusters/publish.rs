@@ -73,7 +73,11 @@ fn describe(state: &State, record: &SourceRecord, ownership: &Ownership) -> Envi
         name: record.name.clone(),
         role: ownership.role,
         epoch: ownership.epoch,
-        deployment: Deployment::default(),
+        // It tells a claimant about an owner which that cannot read.
+        deployment: Deployment {
+            applied: record.remote().and_then(|it| it.deployment.applied.clone()),
+            ..Deployment::default()
+        },
         message: found.message.clone(),
         is_blocked: found.is_blocked,
         departure: departure.cloned(),

@@ -8,6 +8,7 @@ use kelson_model::overrides::{Automatic, Order, SetOverride};
 use kelson_model::ownership::ClusterRole::{Claiming, Elsewhere, Leaving, Owner};
 use kelson_model::request::RecordFate;
 use kelson_model::task::TaskState;
+use kelson_state::clusters::{Reading, misnamed};
 use kelson_state::command::{Command, OwnershipStep, SetConfig};
 use kelson_state::report::explain_promotion;
 use serde_json::json;
@@ -180,4 +181,39 @@ fn a_cluster_without_a_name_asks_for_one_before_a_move() {
     converse(&mut eu, &mut us);
     assert!(eu.message().contains("has no name"), "{}", eu.message());
     assert_eq!(eu.world.state.ownership(PROD).unwrap().departure, None);
+}
+
+/// A second cluster named `eu`, which reads `us` and has published its claim.
+fn twin_of_eu() -> Site {
+    let mut twin = Site::new("eu", &["us"]);
+    twin.assign("eu");
+    twin.report_history(&["eu"]);
+    twin.settle();
+    twin
+}
+
+#[test]
+fn a_cluster_that_reads_another_of_its_own_name_claims_nothing() {
+    let mut twin = twin_of_eu();
+    let reading = Reading {
+        began: twin.world.state.index,
+        answer: Err(misnamed("eu")),
+    };
+    twin.readings.insert("us".to_owned(), reading);
+    twin.settle();
+    assert!(twin.role() == Claiming && twin.message().contains("same name"));
+}
+
+#[test]
+fn a_cluster_learns_from_a_third_that_another_of_its_name_runs_it() {
+    let (mut eu, mut us) = eu_and_us();
+    accept(&mut eu.world, PROD, vec![web("one")]);
+    converse(&mut eu, &mut us);
+    let mut twin = twin_of_eu();
+    twin.read(&us);
+    twin.settle();
+    assert!(twin.role() == Claiming && twin.message().contains("same name"));
+    twin.confirm();
+    twin.settle();
+    assert_eq!(twin.role(), Owner);
 }
