@@ -3,6 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use kelson_model::agent::ProxyReport;
 use kelson_model::cluster_move::DeparturePhase;
 use kelson_model::id::{AgentId, TaskId, VolumeId};
 use kelson_model::object::{DesiredObject, ObjectKey};
@@ -10,7 +11,7 @@ use kelson_model::ownership::{ClusterRole, Ownership};
 use kelson_model::task::TaskState;
 use kelson_model::volume::VolumeRole;
 use kelson_state::clusters::{Reading, departure_of, fit, inventory, ready_revision, target_of};
-use kelson_state::command::{MoveStep, OwnershipStep};
+use kelson_state::command::{Command, MoveStep, OwnershipStep, RecordProxy};
 use serde_json::json;
 
 use crate::support::clusters::{PROD, Site, converse, eu_and_us, update};
@@ -408,4 +409,28 @@ fn a_restore_prefers_its_own_cluster_only_until_the_environment_has_moved() {
         model.heal().unwrap();
     }
     assert!(!prefers_own(&model));
+}
+
+#[test]
+fn a_route_with_acme_waits_for_a_target_with_a_ca() {
+    let mut model = Model::new();
+    let [eu, us] = &mut model.clusters;
+    let (agent, us) = (us.agent, &mut us.site.world);
+    let incarnation = us.the_agent(agent).incarnation;
+    let report = ProxyReport {
+        ingress_tls: Some("127.0.0.1:443".to_owned()),
+        ..ProxyReport::default()
+    };
+    us.done(Command::RecordProxy(RecordProxy {
+        agent,
+        incarnation,
+        report,
+    }));
+    let rule = json!({"path": "/", "service": "db", "port": "http"});
+    let route = json!({"hosts": ["a.test"], "rules": [rule], "tls": {"acme": true}});
+    let mut needs = inventory(&eu.site.world.state, PROD);
+    let key = ObjectKey::new("Route", ns("shop"), "web");
+    needs.objects.push(desired(&key, route));
+    let lacks = fit(&us.state, PROD, &needs).unwrap_err().concat();
+    assert!(lacks.contains("no ACME CA"), "{lacks}");
 }
