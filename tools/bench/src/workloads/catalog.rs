@@ -18,6 +18,7 @@ const ALL: &[(&str, Benchmark)] = &[
     ("density", super::density::main),
     ("fail-over", super::fail_over::main),
     ("fairness", super::fairness::main),
+    ("fleet", super::fleet::main),
     ("flow", super::flow::main),
     ("footprint", super::footprint::main),
     ("hostile", super::hostile::main),

@@ -14,6 +14,7 @@ mod crowd;
 mod density;
 mod fail_over;
 mod fairness;
+mod fleet;
 mod flow;
 mod footprint;
 mod hostile;
