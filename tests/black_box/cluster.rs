@@ -1,9 +1,12 @@
 //! A cluster with a repository, as most tests begin.
 
+use std::io::{Read as _, Write as _};
+use std::net::{SocketAddr, TcpStream};
 use std::time::Duration;
 
+use anyhow::Result;
 use kelson_testkit::manifest::Service;
-use kelson_testkit::{Dev, TestRepo, http};
+use kelson_testkit::{Cli, Dev, TestRepo, http};
 use serde_json::Value;
 
 /// Longer than any successful step: on a busy host, a test build may take a minute to compile
@@ -74,6 +77,25 @@ pub(crate) fn fetch(task: &Value, path: &str) -> String {
     let response = http::get(&format!("{url}{path}"), DEADLINE).unwrap();
     assert_eq!(response.status, 200, "{url}{path}");
     response.body.trim().to_owned()
+}
+
+/// The whole response of an ingress for a host and a path.
+pub(crate) fn http_get(ingress: SocketAddr, host: &str, path: &str) -> Result<String> {
+    let mut stream = TcpStream::connect(ingress)?;
+    stream.set_read_timeout(Some(DEADLINE))?;
+    let request = format!("GET {path} HTTP/1.1\r\nHost: {host}\r\nConnection: close\r\n\r\n");
+    stream.write_all(request.as_bytes())?;
+    let mut response = String::new();
+    stream.read_to_string(&mut response)?;
+    Ok(response)
+}
+
+/// Runs `kelson config set ENTRY`. The entry ends with the name of the field that gets `secret`.
+pub(crate) fn configure(cli: &Cli, entry: &str, secret: &str) -> Result<()> {
+    let file = tempfile::NamedTempFile::new()?;
+    std::fs::write(file.path(), secret)?;
+    let line = format!("config set {entry}=@{}", file.path().display());
+    cli.ok(&Vec::from_iter(line.split(' '))).map(drop)
 }
 
 /// A field of text, empty where it is absent.

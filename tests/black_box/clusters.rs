@@ -1,12 +1,9 @@
 //! Two clusters on loopback that track one repository.
 
-use std::io::{Read as _, Write as _};
-use std::net::TcpStream;
-
 use kelson_testkit::processes::Signal;
 use kelson_testkit::{Cli, Dev, Look, TestRepo};
 
-use crate::cluster::{DEADLINE, text};
+use crate::cluster::{DEADLINE, http_get, text};
 use crate::images::manifest;
 use crate::volume_setup::create_secret;
 
@@ -228,10 +225,7 @@ fn a_typo_or_a_cluster_that_the_owner_does_not_know_starts_no_second_copy() {
 /// Waits until a cluster's ingress answers with a response that contains a text. Returns its body.
 fn page(dev: &Dev, expected: &str) -> String {
     let look = |_: &Cli| {
-        let mut stream = TcpStream::connect(dev.ingress()?)?;
-        stream.write_all(b"GET /starts HTTP/1.1\r\nHost: web.test\r\nConnection: close\r\n\r\n")?;
-        let mut response = String::new();
-        stream.read_to_string(&mut response)?;
+        let response = http_get(dev.ingress()?, "web.test", "/starts")?;
         Ok(match response.contains(expected) {
             true => Look::Found(response.split_once("\r\n\r\n").unwrap().1.to_owned()),
             false => Look::NotYet(response),

@@ -1,26 +1,16 @@
 //! Image updates and signatures with a real registry, cosign and Gitea. Each test has a network
 //! namespace without a route out.
 
-use std::path::{Path, PathBuf};
-use std::process::{Child, Command, Stdio};
 use std::time::Instant;
 
+use kelson_testkit::TestRepo;
 use kelson_testkit::containers::{self, ImageBuilder, Pushed, Registry};
-use kelson_testkit::{Look, PortRange, TestRepo, command, http, wait_for};
 use serde_json::{Value, json};
-use tempfile::TempDir;
 
-use crate::cluster::{Cluster, DEADLINE};
+use crate::cluster::Cluster;
+use crate::delivery::{Cosign, Gitea};
 use crate::image_updates::{Listening, OVERLAY, has_image, require_keys, shows, write_staging};
 use crate::images::manifest;
-
-fn output(command: &mut Command) -> String {
-    let hint = "`cargo xtask test --suite delivery` installs the tools";
-    let output = command.stdin(Stdio::null()).output();
-    let output = output.unwrap_or_else(|error| panic!("{command:?}: {error}; {hint}"));
-    assert!(output.status.success(), "{command:?}: {output:?}");
-    String::from_utf8(output.stdout).unwrap()
-}
 
 fn push(registry: &Registry, tag: &str) -> Pushed {
     let image = ImageBuilder::busybox().unwrap().cmd(&["sleep", "600"]);
@@ -31,45 +21,8 @@ fn push(registry: &Registry, tag: &str) -> Pushed {
         .unwrap()
 }
 
-/// cosign with a key pair.
-struct Cosign(TempDir);
-
-impl Cosign {
-    /// `algorithm` has arguments of `openssl genpkey`; without one, cosign makes the key.
-    fn new(algorithm: Option<&str>) -> Self {
-        let cosign = Self(TempDir::new().unwrap());
-        let Some(algorithm) = algorithm else {
-            cosign.run("generate-key-pair");
-            return cosign;
-        };
-        let line = format!("genpkey -out key.pem -algorithm {algorithm}");
-        let folder = cosign.0.path();
-        output(command("openssl").args(line.split(' ')).current_dir(folder));
-        cosign.run("import-key-pair --key key.pem --output-key-prefix cosign");
-        cosign
-    }
-
-    fn run(&self, line: &str) {
-        let mut cosign = command("cosign");
-        cosign.args(line.split(' ')).current_dir(self.0.path());
-        output(cosign.env("HOME", self.0.path()).env("COSIGN_PASSWORD", ""));
-    }
-
-    fn public_key(&self) -> String {
-        std::fs::read_to_string(self.0.path().join("cosign.pub")).unwrap()
-    }
-
-    /// Runs `sign` or `attest` without a transparency log.
-    fn make(&self, verb: &str, image: &Pushed) {
-        let offline = "--use-signing-config=false --tlog-upload=false";
-        let Pushed { reference, digest } = image;
-        self.run(&format!(
-            "{verb} --yes --key cosign.key {offline} {reference}@{digest}"
-        ));
-    }
-}
-
 #[test]
+#[ignore = "slow suite: delivery"]
 fn slow_delivery_only_images_that_cosign_signed_with_a_listed_key_are_accepted() {
     if !containers::enter() {
         return;
@@ -101,7 +54,7 @@ fn slow_delivery_only_images_that_cosign_signed_with_a_listed_key_are_accepted()
         }
     }
     let image = push(&registry, "attested");
-    std::fs::write(signers[0].0.path().join("predicate.json"), "{}").unwrap();
+    std::fs::write(signers[0].folder().join("predicate.json"), "{}").unwrap();
     signers[0].make("attest --predicate predicate.json", &image);
     unlisted.make("sign", &image);
     deploy(&image);
@@ -109,105 +62,8 @@ fn slow_delivery_only_images_that_cosign_signed_with_a_listed_key_are_accepted()
     has_image(&cluster.dev, "shop:old-2");
 }
 
-/// Gitea with the user `ada` and the empty repository `ada/shop`.
-pub(crate) struct Gitea {
-    process: Child,
-    pub(crate) origin: String,
-    pub(crate) token: String,
-    _folder: TempDir,
-    _ports: PortRange,
-}
-
-impl Gitea {
-    pub(crate) fn start() -> Self {
-        let (folder, ports) = (TempDir::new().unwrap(), PortRange::take().unwrap());
-        let (home, port) = (folder.path(), ports.nth(0));
-        let origin = format!("http://127.0.0.1:{port}");
-        let config: PathBuf = home.join("app.ini");
-        std::fs::write(&config, Self::config(home, port)).unwrap();
-        let gitea = |line: &str| {
-            let mut gitea = command("gitea");
-            gitea.arg("--config").arg(&config).args(line.split(' '));
-            gitea.env("HOME", home).env("USER", "root");
-            gitea
-        };
-        output(&mut gitea("migrate"));
-        let created = output(&mut gitea(
-            "admin user create --username ada --email ada@example.org --random-password \
-             --must-change-password=false --access-token --access-token-scopes all",
-        ));
-        let mut words = created.split_whitespace();
-        let token = words.rfind(|it| it.len() == 40).unwrap().to_owned();
-        let process = gitea("web").stdout(Stdio::null()).spawn().unwrap();
-        let gitea = Self {
-            process,
-            origin,
-            token,
-            _folder: folder,
-            _ports: ports,
-        };
-        wait_for("Gitea answers", DEADLINE, || {
-            let health = http::get(&format!("{}/api/healthz", gitea.origin), DEADLINE);
-            Ok(health.map_or_else(|it| Look::NotYet(it.to_string()), |_| Look::Found(())))
-        })
-        .unwrap();
-        let repository = json!({"name": "shop", "default_branch": "main", "private": true});
-        gitea.api("POST", "user/repos", &repository);
-        gitea
-    }
-
-    /// Everything that contacts another host is off. The test is root in its namespace.
-    fn config(home: &Path, port: u16) -> String {
-        format!(
-            "RUN_USER = root\nI_AM_BEING_UNSAFE_RUNNING_AS_ROOT = true\nWORK_PATH = {}\n\
-             [server]\nHTTP_ADDR = 127.0.0.1\nHTTP_PORT = {port}\n\
-             ROOT_URL = http://127.0.0.1:{port}/\nDISABLE_SSH = true\nOFFLINE_MODE = true\n\
-             [database]\nDB_TYPE = sqlite3\n[security]\nINSTALL_LOCK = true\n\
-             [webhook]\nALLOWED_HOST_LIST = loopback\n\
-             [cron]\nENABLED = false\n[cron.update_checker]\nENABLED = false\n\
-             [actions]\nENABLED = false\n[picture]\nDISABLE_GRAVATAR = true\n[log]\nLEVEL = Error\n",
-            home.display()
-        )
-    }
-
-    pub(crate) fn api(&self, method: &str, path: &str, body: &Value) -> Value {
-        let mut curl = command("curl");
-        curl.args(["--silent", "--noproxy", "*", "--request", method])
-            .args(["--header", "content-type: application/json", "--header"])
-            .arg(format!("authorization: token {}", self.token))
-            .arg("--data")
-            .arg(body.to_string())
-            .arg(format!("{}/api/v1/{path}", self.origin));
-        serde_json::from_str(&output(&mut curl)).unwrap_or_default()
-    }
-
-    fn pull_request(&self, number: u32) -> Value {
-        let path = format!("repos/ada/shop/pulls/{number}");
-        self.api("GET", &path, &json!({}))
-    }
-
-    /// Merges a pull request, once Gitea has found that it can.
-    fn merge(&self, number: u32) {
-        wait_for("the merge", DEADLINE, || {
-            let path = format!("repos/ada/shop/pulls/{number}/merge");
-            let answer = self.api("POST", &path, &json!({"Do": "squash"}));
-            Ok(match self.pull_request(number)["merged"] == true {
-                true => Look::Found(()),
-                false => Look::NotYet(answer.to_string()),
-            })
-        })
-        .unwrap();
-    }
-}
-
-impl Drop for Gitea {
-    fn drop(&mut self) {
-        let _ = self.process.kill();
-        let _ = self.process.wait();
-    }
-}
-
 #[test]
+#[ignore = "slow suite: delivery"]
 fn slow_delivery_an_image_reaches_staging_by_a_push_or_through_a_protected_branch() {
     if !containers::enter() {
         return;
@@ -215,10 +71,7 @@ fn slow_delivery_an_image_reaches_staging_by_a_push_or_through_a_protected_branc
     let (registry, gitea) = (Registry::start().unwrap(), Gitea::start());
     let (listening, clone) = (Listening::start(), TestRepo::init().unwrap());
     let dev = &listening.cluster.dev;
-    let (origin, token) = (&gitea.origin, &gitea.token);
-    let url = format!("{origin}/ada/shop.git");
-    let own = url.replace("://", &format!("://ada:{token}@"));
-    clone.git(&["remote", "add", "origin", &own]).unwrap();
+    gitea.add_origin(&clone);
     let (image, service) = (
         format!("{}/shop", registry.address()),
         "run: {image: 'IMAGE'}, update: {minHealthyTime: 100ms}",
@@ -226,19 +79,9 @@ fn slow_delivery_an_image_reaches_staging_by_a_push_or_through_a_protected_branc
     write_staging(&clone, &image, service, "track: {semver: ^1}");
     clone.commit("staging").unwrap();
     clone.git(&["push", "origin", "main"]).unwrap();
-    std::fs::write(dev.folder().join(".git/token"), token).unwrap();
-    for line in [
-        format!("git acme url={origin}/ada/ token=@.git/token"),
-        format!(
-            "receiver forge forge=gitea api={origin}/api/v1 repository=ada/shop \
-             api-token=@.git/token sources=Source/shop"
-        ),
-    ] {
-        let words = ["config", "set"].into_iter().chain(line.split(' '));
-        dev.ok(&Vec::from_iter(words)).unwrap();
-    }
+    gitea.configure(dev.cli());
     push(&registry, "1.4.0");
-    listening.track(&url, "credentials: acme");
+    listening.track(&gitea.url(), "credentials: acme");
     let runs = |tag: &str| {
         has_image(dev, &format!("shop:{tag}"));
         let web = ["wait", "Service/web", "-n", "shop", "--for", "healthy"];

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::io::{Read as _, Write as _};
-use std::net::TcpStream;
+use std::net::{SocketAddr, TcpStream};
 use std::sync::Arc;
 
 use kelson_model::code::Code;
@@ -103,20 +103,24 @@ impl Listening {
         format!("http://127.0.0.1:{}/hooks/Source/shop", self.ports.nth(0))
     }
 
-    /// Announces a push as a registry does.
     pub(crate) fn ring(&self) {
-        let mut stream = TcpStream::connect(("127.0.0.1", self.ports.nth(0))).unwrap();
-        let body = r#"{"events": [{"action": "push"}]}"#;
-        let request = format!(
-            "POST /hooks/Source/shop HTTP/1.1\r\nHost: h\r\nAuthorization: Bearer {SECRET}\r\n\
-             Content-Length: {}\r\n\r\n{body}",
-            body.len()
-        );
-        stream.write_all(request.as_bytes()).unwrap();
-        let mut answer = String::new();
-        stream.read_to_string(&mut answer).unwrap();
-        assert!(answer.starts_with("HTTP/1.1 202"), "{answer}");
+        announce_push(([127, 0, 0, 1], self.ports.nth(0)).into());
     }
+}
+
+/// Calls the webhook of `Source/shop` as a registry does after a push.
+pub(crate) fn announce_push(listener: SocketAddr) {
+    let mut stream = TcpStream::connect(listener).unwrap();
+    let body = r#"{"events": [{"action": "push"}]}"#;
+    let request = format!(
+        "POST /hooks/Source/shop HTTP/1.1\r\nHost: h\r\nAuthorization: Bearer {SECRET}\r\n\
+         Content-Length: {}\r\n\r\n{body}",
+        body.len()
+    );
+    stream.write_all(request.as_bytes()).unwrap();
+    let mut answer = String::new();
+    stream.read_to_string(&mut answer).unwrap();
+    assert!(answer.starts_with("HTTP/1.1 202"), "{answer}");
 }
 
 /// The repository `shop` of a registry, which starts with the tag 1.4.0.

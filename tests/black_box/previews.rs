@@ -2,8 +2,6 @@
 //! Gitea.
 
 use std::collections::BTreeMap;
-use std::io::{Read as _, Write as _};
-use std::net::TcpStream;
 use std::sync::Arc;
 use std::time::Instant;
 
@@ -14,17 +12,17 @@ use parking_lot::Mutex;
 use rustix::process::Signal;
 use serde_json::{Value, json};
 
-use crate::cluster::{Cluster, DEADLINE, text};
-use crate::image_delivery::Gitea;
-use crate::image_updates::{Listening, SECRET, shows};
+use crate::cluster::{Cluster, DEADLINE, configure, http_get, text};
+use crate::delivery::Gitea;
+use crate::image_updates::{Listening, shows};
 use crate::images::manifest;
 
 /// The pull requests that the scenario opens, in this order.
-const OWN: u64 = 1;
+pub(crate) const OWN: u64 = 1;
 const FORK: u64 = 2;
 
 /// What users do on a forge.
-trait Forge {
+pub(crate) trait Forge {
     /// Makes the checked-out commit the head of a request, which is opened if it is new.
     fn push(&self, repo: &TestRepo, number: u64);
     fn set_label(&self, number: u64, has_label: bool);
@@ -59,12 +57,6 @@ fn track(listening: &Listening, url: &str, more: &str) {
         .unwrap();
 }
 
-fn configure(dev: &Dev, token: &str, entry: &str) {
-    std::fs::write(dev.folder().join(".git/token"), token).unwrap();
-    let words = ["config", "set"].into_iter().chain(entry.split(' '));
-    dev.ok(&Vec::from_iter(words)).unwrap();
-}
-
 /// Pushes a version whose Service answers with `answer`. Returns the start of its commit ID.
 fn propose(forge: &dyn Forge, repo: &TestRepo, number: u64, answer: &str) -> String {
     repo.git(&["switch", "-q", "--detach", "main"]).unwrap();
@@ -93,11 +85,7 @@ fn commented(dev: &Dev, forge: &dyn Forge, number: u64, parts: &[&str]) {
 /// Waits until the ingress answers for a request's host with this text.
 fn serves(dev: &Dev, number: u64, expected: &str) {
     dev.wait_for(expected, DEADLINE, |_| {
-        let mut stream = TcpStream::connect(dev.ingress()?)?;
-        let head = format!("Host: {number}.preview.test\r\nConnection: close");
-        stream.write_all(format!("GET / HTTP/1.1\r\n{head}\r\n\r\n").as_bytes())?;
-        let mut response = String::new();
-        stream.read_to_string(&mut response)?;
+        let response = http_get(dev.ingress()?, &format!("{number}.preview.test"), "/")?;
         Ok(match response.contains(expected) {
             true => Look::Found(()),
             false => Look::NotYet(response),
@@ -283,11 +271,11 @@ fn with_scripted(kind: &str) {
     let (api, repo) = (api.unwrap(), TestRepo::init().unwrap());
     let mut listening = Listening::start();
     let receiver = format!(
-        "receiver forge forge={kind} api={} repository=acme/shop api-token=@.git/token \
-         sources=Source/shop",
+        "receiver forge forge={kind} api={} repository=acme/shop \
+         sources=Source/shop api-token",
         api.url("")
     );
-    configure(&listening.cluster.dev, "t0ken", &receiver);
+    configure(listening.cluster.dev.cli(), &receiver, "t0ken").unwrap();
     commit_fleet(&repo, "pullRequests: {label: preview, forge: forge}");
     track(&listening, &format!("file://{}", repo.path().display()), "");
     scenario(&mut listening, &*forge, &repo, Listening::ring);
@@ -343,23 +331,6 @@ fn an_idle_preview_has_no_task_until_the_next_request() {
     }
 }
 
-impl Gitea {
-    fn push_to(&self, repo: &TestRepo, owner: &str, branch: &str) {
-        let origin = self
-            .origin
-            .replace("://", &format!("://ada:{}@", self.token));
-        let (url, target) = (
-            format!("{origin}/{owner}/shop.git"),
-            format!("+HEAD:refs/heads/{branch}"),
-        );
-        repo.git(&["push", "-q", &url, &target]).unwrap();
-    }
-
-    fn shop(&self, method: &str, path: &str, body: Value) -> Value {
-        self.api(method, &format!("repos/ada/shop/{path}"), &body)
-    }
-}
-
 impl Forge for Gitea {
     fn push(&self, repo: &TestRepo, number: u64) {
         let (owner, head) = match number {
@@ -405,35 +376,19 @@ impl Forge for Gitea {
 }
 
 #[test]
-#[ignore = "slow: cargo xtask test --suite delivery"]
+#[ignore = "slow suite: delivery"]
 fn slow_delivery_pull_requests_on_gitea_have_previews_until_they_are_closed() {
     if !containers::enter() {
         return;
     }
     let (gitea, repo) = (Gitea::start(), TestRepo::init().unwrap());
     let mut listening = Listening::start();
-    let origin = &gitea.origin;
-    for entry in [
-        format!("git acme url={origin}/ada/ token=@.git/token"),
-        format!(
-            "receiver forge forge=gitea api={origin}/api/v1 repository=ada/shop \
-             api-token=@.git/token sources=Source/shop"
-        ),
-    ] {
-        configure(&listening.cluster.dev, &gitea.token, &entry);
-    }
+    gitea.configure(listening.cluster.dev.cli());
     commit_fleet(&repo, "pullRequests: {label: preview}");
     gitea.push_to(&repo, "ada", "main");
     gitea.api("POST", "orgs", &json!({"username": "guests"}));
-    let config = json!({"url": listening.url(), "content_type": "json", "secret": SECRET});
-    let hook = json!({"type": "gitea", "active": true, "events": ["push", "pull_request"], "config": config});
-    for (path, body) in [
-        ("labels", json!({"name": "preview", "color": "#00aa00"})),
-        ("hooks", hook),
-    ] {
-        let created = gitea.shop("POST", path, body);
-        assert_eq!(created["id"], 1, "{created}");
-    }
+    gitea.add_label();
+    gitea.add_webhook(&listening.url());
     // A repository counts as empty until Gitea has processed its first push.
     kelson_testkit::wait_for("the first push", DEADLINE, || {
         let shop = gitea.api("GET", "repos/ada/shop", &json!({}));
@@ -445,10 +400,6 @@ fn slow_delivery_pull_requests_on_gitea_have_previews_until_they_are_closed() {
     .unwrap();
     let fork = gitea.shop("POST", "forks", json!({"organization": "guests"}));
     assert_eq!(fork["fork"], true, "{fork}");
-    track(
-        &listening,
-        &format!("{origin}/ada/shop.git"),
-        "credentials: acme",
-    );
+    track(&listening, &gitea.url(), "credentials: acme");
     scenario(&mut listening, &gitea, &repo, |_| {});
 }

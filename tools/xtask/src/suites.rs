@@ -127,7 +127,7 @@ pub(crate) const SUITES: &[Suite] = &[
     },
     Suite {
         name: "delivery",
-        about: "signs images with cosign, follows their updates and previews on Gitea, and moves PostgreSQL between clusters",
+        about: "takes a signed image through a preview, staging and rings on two clusters, and moves PostgreSQL between them",
         tests: &["::slow_delivery_"],
         prepare: |root, runner| add_tools(&["cosign", "gitea"], root, runner),
     },
