@@ -381,6 +381,57 @@ export interface paths {
         patch?: never;
         trace?: never;
     };
+    "/v1/clusters": {
+        parameters: {
+            query?: never;
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        /** List the Environments of all clusters */
+        get: operations["get_clusters"];
+        put?: never;
+        post?: never;
+        delete?: never;
+        options?: never;
+        head?: never;
+        patch?: never;
+        trace?: never;
+    };
+    "/v1/clusters/certificates": {
+        parameters: {
+            query?: never;
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        /** Encrypt certificates for the target of a move */
+        get: operations["get_clusters_certificates"];
+        put?: never;
+        post?: never;
+        delete?: never;
+        options?: never;
+        head?: never;
+        patch?: never;
+        trace?: never;
+    };
+    "/v1/clusters/report": {
+        parameters: {
+            query?: never;
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        /** Report to another cluster */
+        get: operations["get_clusters_report"];
+        put?: never;
+        post?: never;
+        delete?: never;
+        options?: never;
+        head?: never;
+        patch?: never;
+        trace?: never;
+    };
     "/v1/config": {
         parameters: {
             query?: never;
@@ -1115,6 +1166,23 @@ export interface paths {
         patch?: never;
         trace?: never;
     };
+    "/v1/plan/arrival": {
+        parameters: {
+            query?: never;
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        get?: never;
+        put?: never;
+        /** Check another cluster's move */
+        post: operations["post_plan_arrival"];
+        delete?: never;
+        options?: never;
+        head?: never;
+        patch?: never;
+        trace?: never;
+    };
     "/v1/plan/loss": {
         parameters: {
             query?: never;
@@ -1126,6 +1194,23 @@ export interface paths {
         put?: never;
         /** Preview the loss of nodes */
         post: operations["post_plan_loss"];
+        delete?: never;
+        options?: never;
+        head?: never;
+        patch?: never;
+        trace?: never;
+    };
+    "/v1/plan/move": {
+        parameters: {
+            query?: never;
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        /** Preview the move of an Environment */
+        get: operations["get_plan_move"];
+        put?: never;
+        post?: never;
         delete?: never;
         options?: never;
         head?: never;
@@ -1158,6 +1243,23 @@ export interface paths {
         };
         /** Preview the rollback of a workload */
         get: operations["get_plan_undo"];
+        put?: never;
+        post?: never;
+        delete?: never;
+        options?: never;
+        head?: never;
+        patch?: never;
+        trace?: never;
+    };
+    "/v1/pools": {
+        parameters: {
+            query?: never;
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        /** Get the nodes that pools need */
+        get: operations["get_pools"];
         put?: never;
         post?: never;
         delete?: never;
@@ -2006,8 +2108,26 @@ export interface components {
             change: components["schemas"]["ClusterChangeInput"];
             principal: components["schemas"]["PrincipalInput"];
         };
+        /** @enum {string} */
+        ClusterRole: "elsewhere" | "claiming" | "owner" | "leaving";
+        ClusterStatus: {
+            message: string;
+            name: string | null;
+            role: components["schemas"]["ClusterRole"];
+        };
         /** Format: uint64 */
         ClusterTime: number;
+        ClusterView: {
+            environments: components["schemas"]["DeployedEnvironment"][];
+            error: string | null;
+            isSelf: boolean;
+            name: string | null;
+        };
+        ClusterViewList: {
+            apiVersion: string;
+            items: components["schemas"]["ClusterView"][];
+            kind: string;
+        };
         Commit: {
             at: string;
             author: string;
@@ -2050,7 +2170,7 @@ export interface components {
             changed: boolean;
         };
         /** @enum {string} */
-        ConfigKind: "receiver" | "git" | "webhook" | "registry" | "log-sink" | "prometheus";
+        ConfigKind: "receiver" | "git" | "webhook" | "registry" | "log-sink" | "prometheus" | "cluster";
         ConfigReport: {
             failingReceivers?: components["schemas"]["ReceiverFailure"][];
             items: components["schemas"]["ConfigView"][];
@@ -2156,6 +2276,12 @@ export interface components {
             object: components["schemas"]["ObjectKey"];
             status: components["schemas"]["ObjectStatus"] | null;
         };
+        DeployedEnvironment: {
+            health: components["schemas"]["Health"];
+            name: string;
+            revision: components["schemas"]["Revision"] | null;
+            role: components["schemas"]["ClusterRole"];
+        };
         DesiredObject: {
             commits?: components["schemas"]["CommitRefInput"][];
             key: components["schemas"]["ObjectKeyInput"];
@@ -2234,6 +2360,11 @@ export interface components {
             healed: number;
             /** Format: uint64 */
             open: number;
+        };
+        EarlierClusters: {
+            isComplete: boolean;
+            names: string[];
+            wasEverywhere: boolean;
         };
         EndpointPort: {
             /** Format: uint16 */
@@ -2522,6 +2653,11 @@ export interface components {
             delivery: components["schemas"]["InstallDelivery"];
             items: components["schemas"]["PackageInstance"][];
             warnings: string[];
+        };
+        InstanceStatus: {
+            branch: string | null;
+            fleet: string;
+            revision: string | null;
         };
         Joining: {
             agent: {
@@ -2812,6 +2948,13 @@ export interface components {
             items: components["schemas"]["Move"][];
             kind: string;
         };
+        MovePreview: {
+            /** Format: uint64 */
+            bytes: number;
+            obstacles: string[];
+            /** Format: uint64 */
+            volumes: number;
+        };
         MoveTasks: {
             tasks: components["schemas"]["TaskId"][];
         };
@@ -2961,6 +3104,8 @@ export interface components {
                 components["schemas"]["ObjectKeyInput"],
                 number
             ][];
+            earlierClusters?: components["schemas"]["EarlierClusters"] | null;
+            preflight?: components["schemas"]["Preflight"] | null;
             selection?: components["schemas"]["Digest"] | null;
             unchanged?: components["schemas"]["Revision"] | null;
             waiting?: components["schemas"]["WaitingRevisionInput"] | null;
@@ -3142,6 +3287,22 @@ export interface components {
             object: components["schemas"]["ObjectKey"];
             reason: string;
         };
+        PoolSize: {
+            canGrow: boolean;
+            /** Format: uint64 */
+            needed: number;
+            /** Format: uint64 */
+            pendingTasks: number;
+            pool: components["schemas"]["ObjectKey"];
+            /** Format: uint64 */
+            ready: number;
+            unneeded: string[];
+        };
+        PoolSizeList: {
+            apiVersion: string;
+            items: components["schemas"]["PoolSize"][];
+            kind: string;
+        };
         PortRange: {
             /** Format: uint16 */
             first: number;
@@ -3150,6 +3311,11 @@ export interface components {
         };
         PrefetchStatus: {
             done: boolean;
+        };
+        Preflight: {
+            isFailure: boolean;
+            obstacle?: string | null;
+            revision: components["schemas"]["Revision"];
         };
         Preview: {
             cutConnections?: components["schemas"]["CutConnection"][];
@@ -3858,10 +4024,15 @@ export interface components {
             applied: string | null;
             appliedBy: string | null;
             branch: string;
+            cluster?: components["schemas"]["ClusterStatus"] | null;
             errors: components["schemas"]["Fault"][];
+            /** Format: uint64 */
+            fetchSeconds?: number | null;
             health: components["schemas"]["Health"];
             held: components["schemas"]["Held"] | null;
             holds: components["schemas"]["Held"][];
+            instance?: components["schemas"]["InstanceStatus"] | null;
+            isFleet?: boolean;
             isOffTrial?: boolean;
             kept: components["schemas"]["Kept"][];
             name: string;
@@ -5160,6 +5331,95 @@ export interface operations {
                 };
                 content: {
                     "application/json": components["schemas"]["ReplacementAnswer"];
+                };
+            };
+            /** @description Error */
+            default: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["ErrorReport"];
+                };
+            };
+        };
+    };
+    get_clusters: {
+        parameters: {
+            query?: never;
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        requestBody?: never;
+        responses: {
+            /** @description Success */
+            200: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["ClusterViewList"];
+                };
+            };
+            /** @description Error */
+            default: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["ErrorReport"];
+                };
+            };
+        };
+    };
+    get_clusters_certificates: {
+        parameters: {
+            query: {
+                source: string;
+            };
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        requestBody?: never;
+        responses: {
+            /** @description Success */
+            200: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": unknown;
+                };
+            };
+            /** @description Error */
+            default: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["ErrorReport"];
+                };
+            };
+        };
+    };
+    get_clusters_report: {
+        parameters: {
+            query?: never;
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        requestBody?: never;
+        responses: {
+            /** @description Success */
+            200: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": unknown;
                 };
             };
             /** @description Error */
@@ -6757,6 +7017,39 @@ export interface operations {
             };
         };
     };
+    post_plan_arrival: {
+        parameters: {
+            query?: never;
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        requestBody: {
+            content: {
+                "application/json": unknown;
+            };
+        };
+        responses: {
+            /** @description Success */
+            200: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["MovePreview"];
+                };
+            };
+            /** @description Error */
+            default: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["ErrorReport"];
+                };
+            };
+        };
+    };
     post_plan_loss: {
         parameters: {
             query?: never;
@@ -6777,6 +7070,38 @@ export interface operations {
                 };
                 content: {
                     "application/json": components["schemas"]["LossPreview"];
+                };
+            };
+            /** @description Error */
+            default: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["ErrorReport"];
+                };
+            };
+        };
+    };
+    get_plan_move: {
+        parameters: {
+            query: {
+                source: string;
+                to: string;
+            };
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        requestBody?: never;
+        responses: {
+            /** @description Success */
+            200: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["MovePreview"] | null;
                 };
             };
             /** @description Error */
@@ -6852,6 +7177,35 @@ export interface operations {
                 };
                 content: {
                     "application/json": components["schemas"]["UndoPlan"];
+                };
+            };
+            /** @description Error */
+            default: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["ErrorReport"];
+                };
+            };
+        };
+    };
+    get_pools: {
+        parameters: {
+            query?: never;
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        requestBody?: never;
+        responses: {
+            /** @description Success */
+            200: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["PoolSizeList"];
                 };
             };
             /** @description Error */
