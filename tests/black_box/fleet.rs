@@ -265,7 +265,7 @@ fn the_metrics_and_the_cli_report_the_nodes_that_a_pool_needs() {
     let described = machines.cli.ok(&["describe", "AgentPool/all"]).unwrap();
     let line = "needs 3 nodes, and has 1 ready; new nodes would run 2 pending tasks";
     assert!(described.contains(line), "{described}");
-    let url = format!("http://{}/metrics", machines.address());
+    let url = format!("{}/metrics", machines.address());
     let page = kelson_testkit::http::get(&url, DEADLINE).unwrap().body;
     let sample = "kelson_pool_needed_nodes{namespace=\"default\",pool=\"all\"} 3\n";
     assert!(page.contains(sample), "{page}");

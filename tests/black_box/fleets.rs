@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use kelson_model::code::Code;
 use kelson_testkit::{Cli, Dev, Look, TestRepo};
 use serde_json::Value;
 
@@ -175,7 +176,10 @@ fn preview_a_branch(repo: &TestRepo, dev: &Dev, fetch: impl Fn()) {
         .commit_file("kelson/base/quota.yaml", quota, "more")
         .unwrap();
     let refused = wait_for(&beyond);
-    assert!(refused.stderr.contains("K0131"), "{refused}");
+    assert!(
+        refused.stderr.contains(Code::BeyondRights.id()),
+        "{refused}"
+    );
 
     repo.git(&["reset", "-q", "--hard", &commit]).unwrap();
     repo.git(&["commit", "-q", "--amend", "-m", "rewritten"])

@@ -195,11 +195,7 @@ fn a_vendored_base_finds_its_files_its_component_and_the_secrets_above_it() {
     let secret = "kelson-secret/v1: the members hold the value\n";
     repo.write("secrets/default/a-key.members", secret);
     repo.write("secrets/default/b-key.members", secret);
-    // The fixture's schema has no secrets.
-    let mut rows = frameworks();
-    let schema = &mut rows[0].description.as_mut().unwrap().kinds[0].schema;
-    schema["properties"]["run"]["properties"]["env"] = json!({"type": "object"});
-    let kinds = compile_kinds(&rows).0;
+    let kinds = compile_kinds(&frameworks()).0;
     repo.commit(None);
     let git = Arc::new(GitSource::open(repo.path(), None, None).unwrap());
     let sources: [&dyn ManifestSource; 2] = [&repo.tree(), &git.at(git.resolve("main").unwrap())];

@@ -19,9 +19,12 @@ use tempfile::TempDir;
 
 pub(crate) fn frameworks() -> Vec<FrameworkRow> {
     let schema = include_str!("../../core/tests/fixtures/service.schema.json");
+    let mut schema: Value = serde_json::from_str(schema).unwrap();
+    // The fixture's schema has no secrets.
+    schema["properties"]["run"]["properties"]["env"] = serde_json::json!({"type": "object"});
     let service = KindDescription {
         kind: "Service".to_owned(),
-        schema: serde_json::from_str(schema).unwrap(),
+        schema,
         templates: vec![String::new()],
         count: None,
     };

@@ -200,7 +200,7 @@ pub(crate) fn is_declared_in(source: &str, namespace: &Namespace) -> bool {
 
 /// The namespace to which `-n` limits the objects of a command that may name a source. If the
 /// source is declared there, `-n` has selected the source, whose objects may be elsewhere.
-pub(super) async fn object_scope(
+pub(crate) async fn object_scope(
     input: Option<&str>,
     client: &Client,
     context: &Context,

@@ -26,7 +26,7 @@ use tokio::time::{Instant, timeout};
 use self::progress::{WaitProgress, missing_object_hint, other_branch_hint, why_hint};
 use self::sources::SourceSelector;
 use self::verdict::{Verdict, WaitCondition, Wanted, has_nothing_to_await, rolled_back};
-use crate::commands::gitops::source::resolve_name;
+use crate::commands::gitops::source::{object_scope, resolve_name};
 use crate::commands::manifests::local::resolve_revision;
 use crate::commands::options::lists::{status, status_named, status_sample};
 use crate::commands::options::target::Target;
@@ -143,7 +143,10 @@ async fn until(
         // Without an object, all namespaces count unless one was named.
         namespace: match arguments.object {
             Some(_) => context.namespace_filter()?,
-            None => context.explicit_namespace_filter()?,
+            // If the cluster does not answer yet, the loop below reports that and retries.
+            None => object_scope(arguments.source.as_deref(), client, context)
+                .await
+                .or_else(|_| context.explicit_namespace_filter())?,
         },
         includes_revision: &includes_revision,
     };

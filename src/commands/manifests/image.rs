@@ -93,6 +93,10 @@ pub(crate) fn run(command: &ImageCommand, context: &Context) -> Result<Exit> {
     let target = arguments.push.then(|| checkout.push_target()).transpose()?;
     let mut edit = arguments.prepare(&checker, context)?;
     let from = edit.overlay.version_of(&image.name).cloned();
+    // The working tree may already have the edit.
+    let committed = checkout.committed(&edit.overlay.path);
+    let committed = committed.and_then(|it| OverlayImages::read(&edit.overlay.path, &it));
+    let base = committed.as_ref().and_then(|it| it.version_of(&image.name));
     for _ in 0..MAX_ATTEMPTS {
         let commit = arguments.write(&edit, &root, &checkout)?;
         let pushed = target.as_ref().map(|it| checkout.push(it)).transpose()?;
@@ -103,7 +107,7 @@ pub(crate) fn run(command: &ImageCommand, context: &Context) -> Result<Exit> {
         checkout.catch_up(target, commit.is_some())?;
         edit = arguments.prepare(&checker, context)?;
         let theirs = edit.overlay.version_of(&image.name);
-        if let Some(theirs) = theirs.filter(|it| Some(*it) != from.as_ref() && *it != image) {
+        if let Some(theirs) = theirs.filter(|it| Some(*it) != base && *it != image) {
             let message = format!("a concurrent commit has set the image to \"{theirs}\"");
             let hint = "nothing was pushed; run this again to replace that version";
             return Err(Failure::new(Exit::Refused, message).with_hint(hint).into());

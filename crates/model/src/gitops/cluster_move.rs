@@ -1,7 +1,7 @@
 //! The records of an Environment's move between clusters. Each side stores its own, and reads the
 //! other's. `decisions/0059-moves-between-clusters.md` has the protocol.
 
-use std::net::IpAddr;
+use core::net::IpAddr;
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};

@@ -50,6 +50,7 @@ macro_rules! commands {
         /// Every possible change to the state. A member stops if it meets an unknown command.
         #[derive(Debug, Clone, PartialEq, Deserialize)]
         #[serde(rename_all = "camelCase", deny_unknown_fields)]
+        #[expect(clippy::large_enum_variant, reason = "as in `Request`")]
         pub enum Command {
             $(
                 $(#[doc = $doc])+

@@ -265,7 +265,7 @@ mod tests {
 
     #[test]
     fn existing_instances_precede_new_ones_at_the_limit() {
-        let listing = [branch("a", 0), branch("b", 0), branch("z", 4000)];
+        let listing = [branch("a", 4000), branch("b", 0), branch("z", 0)];
         let selection = select(Some(&listing), &[(&instance("z"), false)]);
         assert_eq!(names(&selection), ["a", "z"]);
         assert!(

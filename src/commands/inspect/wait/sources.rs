@@ -61,6 +61,12 @@ impl SourceSelector<'_> {
             let ignored = fleets.ignored(report, condition, has_previews);
             (report.objects).retain(|it| it.source.as_ref().is_none_or(|it| !ignored.contains(it)));
         }
+        // The source that declares a fleet would stay pending while an instance has failed.
+        selected.sort_by_cached_key(|it| {
+            let unapplied = (it.is_fleet && condition.target.is_none())
+                .then(|| fleets.unapplied(&it.name, report, condition, has_previews));
+            matches!(unapplied.flatten(), None | Some(Verdict::Pending(_)))
+        });
         let mut verdict = Verdict::Pending("no source has been read yet".to_owned());
         for source in selected {
             // The local head is irrelevant to another repository or a pinned source.

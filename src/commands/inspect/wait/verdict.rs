@@ -355,6 +355,8 @@ fn permanent_failure(
     let is_settled = |it: &&&ObjectStatus| {
         source.waiting_more == 0 && it.sync == Sync::Synced
             || is_newer_held && it.revision == source.applied
+            // Those of instances that have yet to apply the revision are not among the objects.
+            || source.is_fleet && it.source.as_ref() != Some(&source.name)
     };
     let verdicts = objects.iter().filter(is_settled);
     let mut verdicts = verdicts.map(|object| object_verdict(object, condition.what, true));

@@ -4,6 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use kelson_model::agent::ProxyReport;
+use kelson_model::capability::Capability;
 use kelson_model::cluster_move::DeparturePhase;
 use kelson_model::id::{AgentId, TaskId, VolumeId};
 use kelson_model::object::{DesiredObject, ObjectKey};
@@ -16,7 +17,9 @@ use serde_json::json;
 
 use crate::support::clusters::{PROD, Site, converse, eu_and_us, update};
 use crate::support::sources::accept;
-use crate::support::world::{desired, launch, ns, service_in, spec, through_snapshot, with_volume};
+use crate::support::world::{
+    desired, launch, ns, service_in, spec, through_snapshot, volume_agent, with_volume,
+};
 
 const SEEDS: u64 = 60;
 const EVENTS: u64 = 600;
@@ -40,8 +43,11 @@ struct Cluster {
 
 impl Cluster {
     fn new(mut site: Site) -> Self {
+        let mut node = volume_agent(4, 4096);
+        node.attributes
+            .extend([Capability::TEMPLATE_V4.advertised()]);
         Self {
-            agent: site.world.agent(4, 4096),
+            agent: site.world.attach(node),
             site,
             disks: BTreeMap::new(),
             filled: BTreeSet::new(),
