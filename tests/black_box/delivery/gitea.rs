@@ -1,6 +1,6 @@
 //! A real Gitea, and what users and administrators do there.
 
-use std::net::Ipv4Addr;
+use std::net::{Ipv4Addr, SocketAddr};
 use std::path::Path;
 use std::process::{Child, Stdio};
 
@@ -15,6 +15,7 @@ use crate::image_updates::SECRET;
 /// Gitea with the user `ada` and the empty repository `ada/shop`.
 pub(crate) struct Gitea {
     process: Child,
+    pub(super) address: SocketAddr,
     origin: String,
     token: String,
     _folder: TempDir,
@@ -49,6 +50,7 @@ impl Gitea {
         let process = gitea("web").stdout(Stdio::null()).spawn().unwrap();
         let gitea = Self {
             process,
+            address: (host, port).into(),
             origin,
             token,
             _folder: folder,
@@ -121,10 +123,15 @@ impl Gitea {
 
     /// Gives a cluster the git credentials `acme` and the receiver `forge`, for `Source/shop`.
     pub(crate) fn configure(&self, cli: &Cli) {
+        self.configure_through(cli, self.address);
+    }
+
+    /// Likewise, with another address for the API, which takes `http://` only on loopback.
+    pub(super) fn configure_through(&self, cli: &Cli, api: SocketAddr) {
         let origin = &self.origin;
         let git = format!("git acme url={origin}/ada/ insecure=true token");
         let receiver = format!(
-            "receiver forge forge=gitea api={origin}/api/v1 repository=ada/shop \
+            "receiver forge forge=gitea api=http://{api}/api/v1 repository=ada/shop \
              sources=Source/shop api-token"
         );
         for entry in [git, receiver] {

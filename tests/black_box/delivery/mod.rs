@@ -5,6 +5,7 @@ mod external;
 mod gitea;
 mod journey;
 mod moves;
+mod relay;
 mod site;
 
 pub(crate) use cosign::Cosign;

@@ -9,6 +9,7 @@ use kelson_testkit::{Cli, Members, TestRepo, programs};
 use serde_json::Value;
 
 use super::Gitea;
+use super::relay::relay;
 use crate::cluster::{configure, http_get, text};
 use crate::image_updates::SECRET;
 
@@ -23,6 +24,7 @@ const OUTAGE: Duration = Duration::from_secs(5);
 /// A cluster of one member and one agent with an ingress.
 pub(super) struct Site {
     members: Members,
+    host: LanHost,
     pub(super) address: Ipv4Addr,
     /// The member's `--repo`, which has no manifests.
     _repo: TestRepo,
@@ -55,6 +57,7 @@ impl Site {
         members.join_agent(&Vec::from_iter(flags.split(' ').chain(insecure)))?;
         Ok(Self {
             members,
+            host,
             address,
             _repo: repo,
         })
@@ -63,7 +66,7 @@ impl Site {
     /// Adds `Source/shop` as the guide does. It is never polled, so each step needs its webhook.
     pub(super) fn track(&self, gitea: &Gitea) -> Result<()> {
         let cli = self.cli();
-        gitea.configure(&cli);
+        gitea.configure_through(&cli, relay(self.host, gitea.address)?);
         configure(&cli, "webhook hook secret", SECRET)?;
         gitea.add_webhook(&format!("http://{}/hooks/Source/shop", self.webhooks()));
         let line = format!(
