@@ -113,7 +113,9 @@ fn a_release_stops_at_a_failed_canary_and_a_fix_reaches_every_instance() {
     }
     assert_eq!(applied(&dev), [&*fix, &*fix, &*own]);
     dev.cli()
-        .ok(&["rollback", "--source", "shops-c", "--yes"])
+        .ok(&[
+            "rollback", "--source", "shops-c", "--reason", "test", "--yes",
+        ])
         .unwrap();
     wait(&dev, "shops-c");
     assert_eq!(applied(&dev), [&*fix; 3]);

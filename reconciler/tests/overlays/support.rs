@@ -21,7 +21,8 @@ pub(crate) fn frameworks() -> Vec<FrameworkRow> {
     let schema = include_str!("../../core/tests/fixtures/service.schema.json");
     let mut schema: Value = serde_json::from_str(schema).unwrap();
     // The fixture's schema has no secrets.
-    schema["properties"]["run"]["properties"]["env"] = serde_json::json!({"type": "object"});
+    schema["properties"]["run"]["properties"]["env"]["properties"] =
+        serde_json::json!({"KEY": {"type": "object"}});
     let service = KindDescription {
         kind: "Service".to_owned(),
         schema,

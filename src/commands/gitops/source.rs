@@ -180,17 +180,25 @@ pub(super) fn resolve_among(
     objects: &[ObjectStatus],
     context: &Context,
 ) -> Result<String, Failure> {
-    let selected = context.namespace()?;
-    let names = || sources.iter().map(|it| &*it.name);
-    let found = resolve_name(input, names(), &selected).or_else(|failure| {
+    let names = sources.iter().map(|it| &*it.name);
+    resolve_deploying(input, names, objects, &context.namespace()?).map(str::to_owned)
+}
+
+/// Like [`resolve_among`], for names.
+pub(crate) fn resolve_deploying<'a>(
+    input: Option<&str>,
+    names: impl Iterator<Item = &'a str> + Clone,
+    objects: &[ObjectStatus],
+    selected: &Namespace,
+) -> Result<&'a str, Failure> {
+    resolve_name(input, names.clone(), selected).or_else(|failure| {
         let here = objects
             .iter()
             .filter(|it| it.namespace == selected.as_str());
         let owners = BTreeSet::from_iter(here.filter_map(|it| it.source.as_deref()));
-        let deploying = names().filter(|it| input.is_some() && owners.contains(it));
-        resolve_name(input, deploying, &selected).map_err(|_| failure)
-    });
-    found.map(str::to_owned)
+        let deploying = names.filter(|it| input.is_some() && owners.contains(it));
+        resolve_name(input, deploying, selected).map_err(|_| failure)
+    })
 }
 
 /// Whether a source is declared in a namespace.

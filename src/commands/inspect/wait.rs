@@ -26,7 +26,7 @@ use tokio::time::{Instant, timeout};
 use self::progress::{WaitProgress, missing_object_hint, other_branch_hint, why_hint};
 use self::sources::SourceSelector;
 use self::verdict::{Verdict, WaitCondition, Wanted, has_nothing_to_await, rolled_back};
-use crate::commands::gitops::source::{object_scope, resolve_name};
+use crate::commands::gitops::source::object_scope;
 use crate::commands::manifests::local::resolve_revision;
 use crate::commands::options::lists::{status, status_named, status_sample};
 use crate::commands::options::target::Target;
@@ -163,11 +163,8 @@ async fn until(
     match timeout(arguments.timeout, watching).await {
         Ok(answer) => {
             let mut report = answer?;
-            let names = report.sources.iter().map(|it| &*it.name);
-            if let Ok(source) =
-                resolve_name(sources.named, names, &sources.namespace).map(str::to_owned)
-            {
-                report.sources.retain(|it| it.name == source);
+            if let Some(source) = report.source.as_ref().filter(|_| sources.named.is_some()) {
+                report.sources.retain(|it| it.name == source.name);
             }
             if arguments.revision.is_some()
                 && let Some(why) = rolled_back(&report, &condition)

@@ -16,7 +16,7 @@ use tokio::time::Instant;
 
 use super::fleets::Fleets;
 use super::verdict::{Verdict, WaitCondition, Wanted, evaluate};
-use crate::commands::gitops::source::{is_declared_in, resolve_name, source_names};
+use crate::commands::gitops::source::{is_declared_in, resolve_deploying, source_names};
 use crate::exit::Exit;
 
 /// The criteria that select the relevant sources.
@@ -192,16 +192,17 @@ impl SourceSelector<'_> {
                     .is_some_and(|it| it.applied.is_none() && it.held.is_none())
                     || names.is_empty();
                 let (names, waited) = (names.iter().map(String::as_str), self.started.elapsed());
-                let name = match resolve_name(Some(input), names, &self.namespace) {
-                    Err(_) if is_early => input.to_owned(),
-                    Err(it)
-                        if it.exit == Exit::Refused
-                            && fleets.may_create(input, condition, waited) =>
-                    {
-                        input.to_owned()
-                    }
-                    name => name?.to_owned(),
-                };
+                let name =
+                    match resolve_deploying(Some(input), names, &report.objects, &self.namespace) {
+                        Err(_) if is_early => input.to_owned(),
+                        Err(it)
+                            if it.exit == Exit::Refused
+                                && fleets.may_create(input, condition, waited) =>
+                        {
+                            input.to_owned()
+                        }
+                        name => name?.to_owned(),
+                    };
                 let known = all.clone().find(|it| it.name == name).cloned();
                 return Ok(vec![known.unwrap_or(SourceStatus {
                     name,
