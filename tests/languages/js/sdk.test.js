@@ -398,7 +398,7 @@ test("offers that nobody takes are not read, nor refusals that nobody asks for",
   const isRead = (table, page) =>
     mock.calls.some((it) => `${it.arguments[0]}`.includes(`.${table}","arguments":[${page}]`));
   play(fickle, { steps: [agents, apply("attic")] });
-  assert.deepEqual([isRead("offers", 0), isRead("offer-demands", 1)], [false, true]);
+  assert.deepEqual([isRead("offers", 0), isRead("offer-demands", 0)], [false, true]);
   play(fickle, { steps: [agents, { refuse: 1 }, apply("hall")] });
   assert.deepEqual([isRead("refusal-details", 0), isRead("refusals", 1)], [false, true]);
 });
