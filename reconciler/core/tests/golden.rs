@@ -193,6 +193,8 @@ fn every_code_is_met_by_a_golden_manifest_or_made_in_tests() {
         Code::UnreadableRevision,
         // In reconciler/src/dry_run/upgrade_changes_tests.rs.
         Code::UpgradeChange,
+        // In tests/black_box/image_updates.rs.
+        Code::ImageNotUpdated,
     ];
     let mut met: BTreeSet<ToldCode> = elsewhere.into_iter().map(ToldCode::from).collect();
     for path in cases() {
