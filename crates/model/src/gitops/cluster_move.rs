@@ -151,6 +151,8 @@ pub struct Inventory {
     pub tasks: Vec<(ObjectKey, u32, Resources)>,
     /// Only in a plan: its secrets, each with its file as the repository has it.
     pub secrets: Vec<(SecretName, String)>,
+    /// The ingress nodes that will forward its Routes, each with the ranges of its trusted proxies.
+    pub ingresses: Vec<(IngressNode, Vec<String>)>,
 }
 
 /// What a move would do, GET /v1/plan/move.

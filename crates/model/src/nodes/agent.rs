@@ -35,6 +35,9 @@ pub const EPHEMERAL: &str = "kelson.ephemeral";
 /// after which it stops its remaining tasks.
 pub const DEPARTING: &str = "kelson.departing";
 
+/// The attribute with the ranges of `--ingress-trusted-proxy`, separated by commas.
+pub const TRUSTED_PROXIES: &str = "kelson.ingress.trusted-proxy";
+
 /// The inclusive range of ports that an agent allocates to tasks.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]

@@ -19,6 +19,7 @@ use kelson_model::time::WallTime;
 use kelson_model::volume::{VolumeLabel, VolumeRole};
 use kelson_model::volume_transfer::TransferPhase;
 
+use super::forwarding::{forwarders, unforwardable_routes};
 use crate::context::Context;
 use crate::lifecycle::arrival::key_obstacle;
 use crate::lifecycle::set_object;
@@ -49,6 +50,7 @@ pub fn inventory(state: &State, source: &str) -> Inventory {
             .collect(),
         volumes,
         secrets: Vec::new(),
+        ingresses: forwarders(state),
     }
 }
 
@@ -92,6 +94,7 @@ pub fn fit(state: &State, source: &str, inventory: &Inventory) -> Result<Fit, Ve
         lacks.extend(exceeded_quotas(state, &scratch, inventory));
         lacks.extend(unusable_stores(&scratch, inventory));
         lacks.extend(missing_issuer(&scratch, inventory));
+        lacks.extend(unforwardable_routes(&scratch, inventory));
     }
     lacks.dedup();
     lacks.truncate(MAX_OBSTACLES);

@@ -8,6 +8,7 @@ mod arriving;
 mod departing;
 mod environment;
 mod fit;
+mod forwarding;
 mod plan;
 mod publish;
 

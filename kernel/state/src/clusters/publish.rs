@@ -88,7 +88,7 @@ fn describe(state: &State, record: &SourceRecord, ownership: &Ownership) -> Envi
     }
 }
 
-fn ingress_node(state: &State, agent: &Agent) -> Option<IngressNode> {
+pub(super) fn ingress_node(state: &State, agent: &Agent) -> Option<IngressNode> {
     let proxy = agent.proxy.as_ref()?;
     let parse = |listener: &Option<String>| listener.as_ref()?.parse::<SocketAddr>().ok();
     let (http, https) = (parse(&proxy.ingress), parse(&proxy.ingress_tls));

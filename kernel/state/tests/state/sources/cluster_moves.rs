@@ -3,7 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use kelson_model::agent::ProxyReport;
+use kelson_model::agent::{ProxyReport, TRUSTED_PROXIES};
 use kelson_model::capability::Capability;
 use kelson_model::cluster_move::DeparturePhase;
 use kelson_model::id::{AgentId, TaskId, VolumeId};
@@ -13,7 +13,7 @@ use kelson_model::task::TaskState;
 use kelson_model::volume::VolumeRole;
 use kelson_state::clusters::{Reading, departure_of, fit, inventory, ready_revision, target_of};
 use kelson_state::command::{Command, MoveStep, OwnershipStep, RecordProxy};
-use serde_json::json;
+use serde_json::{Value, json};
 
 use crate::support::clusters::{PROD, Site, converse, eu_and_us, update};
 use crate::support::sources::accept;
@@ -417,26 +417,72 @@ fn a_restore_prefers_its_own_cluster_only_until_the_environment_has_moved() {
     assert!(!prefers_own(&model));
 }
 
-#[test]
-fn a_route_with_acme_waits_for_a_target_with_a_ca() {
-    let mut model = Model::new();
-    let [eu, us] = &mut model.clusters;
-    let (agent, us) = (us.agent, &mut us.site.world);
-    let incarnation = us.the_agent(agent).incarnation;
+/// Attaches an agent with these attributes, whose ingress listens on `address`.
+fn add_ingress(cluster: &mut Cluster, address: &str, attributes: &[(&str, &str)]) {
+    let (world, mut node) = (&mut cluster.site.world, volume_agent(4, 4096));
+    node.attributes
+        .extend([Capability::TEMPLATE_V5.advertised()]);
+    node.attributes.extend(
+        attributes
+            .iter()
+            .map(|it| (it.0.to_owned(), it.1.to_owned())),
+    );
+    let agent = world.attach(node);
+    let incarnation = world.the_agent(agent).incarnation;
     let report = ProxyReport {
-        ingress_tls: Some("127.0.0.1:443".to_owned()),
+        ingress: Some(format!("{address}:80")),
+        ingress_tls: Some(format!("{address}:443")),
         ..ProxyReport::default()
     };
-    us.done(Command::RecordProxy(RecordProxy {
+    world.done(Command::RecordProxy(RecordProxy {
         agent,
         incarnation,
         report,
     }));
-    let rule = json!({"path": "/", "service": "db", "port": "http"});
-    let route = json!({"hosts": ["a.test"], "rules": [rule], "tls": {"acme": true}});
+}
+
+/// A Route for HTTP, unless its further fields have `tcp`.
+fn route(mut spec: Value) -> DesiredObject {
+    if spec.get("tcp").is_none() {
+        spec["hosts"] = json!(["a.test"]);
+        spec["rules"] = json!([{"path": "/", "service": "db", "port": "http"}]);
+    }
+    desired(&ObjectKey::new("Route", ns("shop"), "web"), spec)
+}
+
+/// What the target lacks for a Route, given the attributes of the old ingress and of its own.
+fn lacks_for(spec: &Value, old: &[(&str, &str)], new: &[(&str, &str)]) -> String {
+    let mut model = Model::new();
+    let [eu, us] = &mut model.clusters;
+    add_ingress(eu, "10.1.0.1", old);
+    add_ingress(us, "10.2.0.1", new);
     let mut needs = inventory(&eu.site.world.state, PROD);
-    let key = ObjectKey::new("Route", ns("shop"), "web");
-    needs.objects.push(desired(&key, route));
-    let lacks = fit(&us.state, PROD, &needs).unwrap_err().concat();
+    needs.objects.push(route(spec.clone()));
+    let found = fit(&us.site.world.state, PROD, &needs);
+    found.err().unwrap_or_default().concat()
+}
+
+#[test]
+fn a_route_with_acme_waits_for_a_target_with_a_ca() {
+    let lacks = lacks_for(&json!({"tls": {"acme": true}}), &[], &[]);
     assert!(lacks.contains("no ACME CA"), "{lacks}");
+}
+
+#[test]
+fn a_route_waits_while_its_source_ranges_would_reject_forwarded_clients() {
+    let trusting = [(TRUSTED_PROXIES, "fd00::/8,10.1.0.0/16")];
+    for access in [
+        json!({"sourceRanges": ["192.0.2.0/24", "10.1.0.2"]}),
+        json!({"denySourceRanges": ["10.0.0.0/8"]}),
+    ] {
+        let mut spec = json!({"access": access});
+        let lacks = lacks_for(&spec, &[], &[]);
+        assert!(lacks.contains("old ingress at 10.1.0.1; add"), "{lacks}");
+        assert_eq!(lacks_for(&spec, &[], &trusting), "");
+        spec["tcp"] = json!([{"listen": 5432, "service": "db", "port": "sql"}]);
+        let lacks = lacks_for(&spec, &[], &trusting);
+        assert!(lacks.contains("allow that in the Route"), "{lacks}");
+        spec["access"] = json!({"sourceRanges": ["10.1.0.0/31"]});
+        assert_eq!(lacks_for(&spec, &[], &[]), "");
+    }
 }
