@@ -108,8 +108,10 @@ fn unhandled_kinds(state: &State, inventory: &Inventory) -> Vec<String> {
     let keys = inventory.objects.iter().map(|it| &it.key);
     let lacks = keys.filter_map(|key| {
         if state.is_route(key) {
-            let has_ingress = state.ingress_agents().next().is_some();
-            return (!has_ingress).then(|| format!("it has no ingress for {key}"));
+            return match state.ingress_agents().next() {
+                Some(_) => state.outdated_ingress(),
+                None => Some(format!("it has no ingress for {key}")),
+            };
         }
         let is_handled = [NAMESPACE, "Framework"].contains(&key.kind.as_str())
             || is_for_reconciler(&key.kind)

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use kelson_model::agent::AgentState;
+use kelson_model::capability::Capability;
 use kelson_model::cluster_move::{Arrival, Departure, IngressNode};
 use kelson_model::declared::{POLICY, is_for_reconciler};
 use kelson_model::id::{AgentId, Revision};
@@ -14,6 +15,7 @@ use kelson_model::volume::{VOLUME, VolumeLabel, VolumeRole, VolumeState};
 
 use super::State;
 use crate::object::Object;
+use crate::placement::attribute;
 use crate::record::Volume;
 use crate::tasks::TaskRef;
 
@@ -101,6 +103,23 @@ impl State {
             .or_else(|| objects.find_map(|it| self.object_obstacle(source, it)))
             .or_else(|| self.volume_obstacle(source))
             .or_else(|| self.agent_obstacle(source))
+            .or_else(|| {
+                let has_route = self
+                    .objects_of_source(source)
+                    .any(|it| self.is_route(&it.key));
+                has_route.then(|| self.outdated_ingress())?
+            })
+    }
+
+    /// Describes an ingress that can neither forward a Route nor accept forwarded TLS.
+    pub(crate) fn outdated_ingress(&self) -> Option<String> {
+        let agent = self
+            .ingress_agents()
+            .find(|it| attribute(it, Capability::TEMPLATE_V5.attribute).is_none())?;
+        Some(format!(
+            "the ingress of agent \"{}\" is too old for forwarded Routes; upgrade that agent",
+            agent.description.name
+        ))
     }
 
     fn object_obstacle(&self, source: &str, object: &Object) -> Option<String> {

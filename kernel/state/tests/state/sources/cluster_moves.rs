@@ -427,6 +427,8 @@ fn add_ingress(cluster: &mut Cluster, address: &str, attributes: &[(&str, &str)]
             .iter()
             .map(|it| (it.0.to_owned(), it.1.to_owned())),
     );
+    // An empty value removes an attribute.
+    node.attributes.retain(|_, value| !value.is_empty());
     let agent = world.attach(node);
     let incarnation = world.the_agent(agent).incarnation;
     let report = ProxyReport {
@@ -485,4 +487,24 @@ fn a_route_waits_while_its_source_ranges_would_reject_forwarded_clients() {
         spec["access"] = json!({"sourceRanges": ["10.1.0.0/31"]});
         assert_eq!(lacks_for(&spec, &[], &[]), "");
     }
+}
+
+#[test]
+fn a_route_waits_for_the_upgrade_of_an_ingress_in_either_cluster() {
+    let outdated = [(Capability::TEMPLATE_V5.attribute, "")];
+    let lacks = lacks_for(&json!({}), &[], &outdated);
+    assert!(lacks.contains("upgrade that agent"), "{lacks}");
+
+    let mut model = Model::new();
+    let [eu, us] = &mut model.clusters;
+    add_ingress(eu, "10.1.0.1", &outdated);
+    assert_eq!(eu.site.world.state.departure_obstacle(PROD), None);
+    accept(&mut eu.site.world, PROD, vec![route(json!({}))]);
+    eu.site.assign("us");
+    us.site.assign("us");
+    converse(&mut eu.site, &mut us.site);
+    eu.propose(MoveStep::Offer("us".to_owned()));
+    let message = eu.site.message();
+    assert!(message.contains("upgrade that agent"), "{message}");
+    assert!(eu.ownership().departure.is_none());
 }
