@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use kelson_model::agent::{AgentDescription, TRUSTED_PROXIES};
+use kelson_model::agent::{AgentDescription, PROXY_PROTOCOL, TRUSTED_PROXIES};
 use kelson_model::capability::Capability;
 use kelson_model::id::AgentId;
 use kelson_model::session::SessionEnd;
@@ -255,10 +255,13 @@ impl Prepared {
         );
         let filters_ports = launcher.restricted_ports.is_supported;
         attributes.extend(filters_ports.then(|| Capability::PORT_FILTER.advertised()));
-        if let Some(proxy) = &config.proxy
-            && !proxy.trusted_proxies.is_empty()
-        {
-            attributes.insert(TRUSTED_PROXIES.to_owned(), proxy.trusted_proxies.join(","));
+        if let Some(proxy) = &config.proxy {
+            let ranges = [
+                (TRUSTED_PROXIES, &proxy.trusted_proxies),
+                (PROXY_PROTOCOL, &proxy.proxy_protocol),
+            ];
+            let set = ranges.into_iter().filter(|it| !it.1.is_empty());
+            attributes.extend(set.map(|it| (it.0.to_owned(), it.1.join(","))));
         }
         let devices = crate::capacity::devices(&config);
         let description = AgentDescription {

@@ -37,6 +37,8 @@ pub const DEPARTING: &str = "kelson.departing";
 
 /// The attribute with the ranges of `--ingress-trusted-proxy`, separated by commas.
 pub const TRUSTED_PROXIES: &str = "kelson.ingress.trusted-proxy";
+/// The same for `--ingress-proxy-protocol`.
+pub const PROXY_PROTOCOL: &str = "kelson.ingress.proxy-protocol";
 
 /// The inclusive range of ports that an agent allocates to tasks.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]

@@ -5,7 +5,7 @@
 use std::collections::BTreeSet;
 use std::net::IpAddr;
 
-use kelson_model::agent::TRUSTED_PROXIES;
+use kelson_model::agent::{PROXY_PROTOCOL, TRUSTED_PROXIES};
 use kelson_model::cluster_move::{IngressNode, Inventory};
 use kelson_model::route::RouteSpec;
 use kelson_model::route_validation::parse_range;
@@ -28,26 +28,66 @@ pub(super) fn forwarders(state: &State) -> Vec<Forwarder> {
 
 /// Describes the Routes that would be down until DNS has changed.
 pub(super) fn unforwardable_routes(scratch: &State, inventory: &Inventory) -> Vec<String> {
+    let own = Vec::from_iter(
+        forwarders(scratch)
+            .iter()
+            .map(|it| it.0.address.to_string()),
+    );
     let lacks = inventory.objects.iter().filter_map(|object| {
         let key = &object.key;
         let route = scratch.route(scratch.objects.get(key)?)?;
         let pool = route.ingress_pool.as_ref();
         let serves = |node: &IngressNode| pool.is_none_or(|it| node.pools.contains(it));
         let old = Vec::from_iter(inventory.ingresses.iter().filter(|it| serves(&it.0)));
+        // An earlier move may have made the source trust this cluster's ingress.
+        let trusted = old.iter().flat_map(|it| &it.1);
+        let balancers = BTreeSet::from_iter(trusted.filter(|it| !covers(&own, it)).cloned());
         let why = scratch
             .ingress_agents()
             .filter(|it| ingress_node(scratch, it).is_some_and(|node| serves(&node)))
-            .find_map(|agent| obstacle(&route, &old, agent))?;
+            .find_map(|agent| obstacle(&route, &old, &balancers, agent))?;
         Some(format!("{key} would be down until DNS has changed: {why}"))
     });
     lacks.collect()
 }
 
-/// Why an ingress agent would not serve what the `old` nodes forward.
-fn obstacle(route: &RouteSpec, old: &[&Forwarder], agent: &Agent) -> Option<String> {
+/// Why an ingress agent would not serve what the `old` nodes forward from behind `balancers`.
+fn obstacle(
+    route: &RouteSpec,
+    old: &[&Forwarder],
+    balancers: &BTreeSet<String>,
+    agent: &Agent,
+) -> Option<String> {
     let (name, trusted) = (&agent.description.name, ranges(agent, TRUSTED_PROXIES));
     let addresses = BTreeSet::from_iter(old.iter().map(|it| it.0.address.to_string()));
+    // Forwarded HTTP and TCP have no such header, so a TCP client could send its own.
+    let proxied = ranges(agent, PROXY_PROTOCOL);
+    if let Some(found) = list(&addresses, |it| covers(&proxied, it)) {
+        return Some(format!(
+            "agent \"{name}\" expects the PROXY protocol from the old ingress at {found}; limit \
+             its `--ingress-proxy-protocol` to its load balancers"
+        ));
+    }
     let is_http = route.tcp.is_empty();
+    if is_http && !balancers.is_empty() {
+        // Otherwise a request that came by HTTPS counts as plain, and its redirect loops.
+        let hops: BTreeSet<String> = addresses.union(balancers).cloned().collect();
+        if let Some(found) = list(&hops, |it| !covers(&trusted, it)) {
+            return Some(format!(
+                "the old ingress is behind a load balancer, and forwards unencrypted what that \
+                 has decrypted; if the network between the clusters is private, add {found} to \
+                 `--ingress-trusted-proxy` of agent \"{name}\""
+            ));
+        }
+        // The old ingress cannot read the client's address in TLS that it passes through.
+        let passes_tls = route.tls.is_some() && old.iter().any(|it| it.0.https.is_some());
+        if let Some(found) = list(balancers, |it| passes_tls && !admits(route, it)) {
+            return Some(format!(
+                "its source ranges reject TLS from the load balancer at {found}; allow that in \
+                 the Route, and this cluster checks the clients behind it"
+            ));
+        }
+    }
     let is_served = |it: &str| admits(route, it) || is_http && covers(&trusted, it);
     let rejected = list(&addresses, |it| !is_served(it))?;
     let fix = match is_http {

@@ -3,7 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use kelson_model::agent::{ProxyReport, TRUSTED_PROXIES};
+use kelson_model::agent::{PROXY_PROTOCOL, ProxyReport, TRUSTED_PROXIES};
 use kelson_model::capability::Capability;
 use kelson_model::cluster_move::DeparturePhase;
 use kelson_model::id::{AgentId, TaskId, VolumeId};
@@ -507,4 +507,33 @@ fn a_route_waits_for_the_upgrade_of_an_ingress_in_either_cluster() {
     let message = eu.site.message();
     assert!(message.contains("upgrade that agent"), "{message}");
     assert!(eu.ownership().departure.is_none());
+}
+
+#[test]
+fn a_route_waits_while_the_target_expects_the_proxy_protocol_from_the_old_ingress() {
+    let tcp = json!({"tcp": [{"listen": 5432, "service": "db", "port": "sql"}]});
+    for spec in [json!({}), tcp] {
+        let lacks = lacks_for(&spec, &[], &[(PROXY_PROTOCOL, "10.0.0.0/8")]);
+        assert!(lacks.contains("--ingress-proxy-protocol"), "{lacks}");
+        assert_eq!(
+            lacks_for(&spec, &[], &[(PROXY_PROTOCOL, "10.2.0.0/16")]),
+            ""
+        );
+    }
+}
+
+#[test]
+fn a_route_behind_a_load_balancer_waits_until_the_target_trusts_every_hop() {
+    let trust = |ranges: &'static str| [(TRUSTED_PROXIES, ranges)];
+    let (plain, old, all) = (json!({}), trust("10.9.0.0/24"), trust("10.0.0.0/8"));
+    let lacks = lacks_for(&plain, &old, &[]);
+    assert!(lacks.contains("add 10.1.0.1, 10.9.0.0/24 to"), "{lacks}");
+    let lacks = lacks_for(&plain, &old, &trust("10.1.0.1,10.9.0.0/25"));
+    assert!(lacks.contains("add 10.9.0.0/24 to"), "{lacks}");
+    assert_eq!(lacks_for(&plain, &old, &all), "");
+    // The target's own ingress is no load balancer.
+    assert_eq!(lacks_for(&plain, &trust("10.2.0.1/32"), &[]), "");
+    let restricted = json!({"tls": {"acme": true}, "access": {"sourceRanges": ["192.0.2.1"]}});
+    let lacks = lacks_for(&restricted, &old, &all);
+    assert!(lacks.contains("reject TLS from the load"), "{lacks}");
 }
