@@ -9,7 +9,7 @@ use axum::http::Method;
 use kelson_model::cluster_move::{ARRIVAL_PATH, Departure, Inventory, MovePreview};
 use kelson_model::secret::SecretName;
 use kelson_state::State;
-use kelson_state::clusters::{fit, inventory};
+use kelson_state::clusters::{fit, inventory, rerun_warning};
 
 use super::tokens::parse;
 use crate::api::http::{HttpError, HttpResult, QueryParams, offload, reply};
@@ -33,6 +33,7 @@ pub(crate) async fn departure(Shared(kernel): Shared<Kernel>, params: QueryParam
     let mut needs = inventory(&state, source);
     needs.secrets = secret_files(&kernel, &state, &needs).await?;
     let mut obstacles = Vec::from_iter(state.departure_obstacle(source));
+    obstacles.extend(rerun_warning(&state, source));
     if state.own_cluster().is_none() {
         obstacles.push("this cluster has no name".to_owned());
     }

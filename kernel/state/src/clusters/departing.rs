@@ -27,7 +27,16 @@ pub fn target_of<'a>(
 pub fn ready_revision(state: &State, readings: &Readings, source: &str) -> Option<Revision> {
     let (report, _) = target_of(state, readings, source)?;
     let ready = report.ready_for.clone();
-    ready.filter(|it| state.running_revision(source) == Some(it))
+    let ready = ready.filter(|it| state.running_revision(source) == Some(it))?;
+    rerun_warning(state, source).is_none().then_some(ready)
+}
+
+/// What a user must confirm before an Environment stops for a move.
+pub fn rerun_warning(state: &State, source: &str) -> Option<String> {
+    let job = state.unconfirmed_rerun(source, |it| object_status(state, it).is_done())?;
+    Some(format!(
+        "{job} would run again from its start after the move; delete it, or confirm"
+    ))
 }
 
 impl Environment<'_> {
@@ -63,16 +72,7 @@ impl Environment<'_> {
         if let Some(why) = state.departure_obstacle(source) {
             return observe(blocked(format!("it cannot move to \"{to}\": {why}")));
         }
-        let mut objects = state
-            .objects_of_source(source)
-            .filter(|it| it.lifecycle.hook.is_none());
-        if !self.record.is_confirmed(Confirmation::Rerun)
-            && let Some(job) = objects.find(|it| object_status(state, it).is_done())
-        {
-            let message = format!(
-                "{} has completed, and would run again in \"{to}\"; delete it, or confirm",
-                job.key
-            );
+        if let Some(message) = rerun_warning(state, source) {
             return observe(self.confirmable(Confirmation::Rerun, message));
         }
         let failure = self.ownership.failure.as_ref();
@@ -128,6 +128,11 @@ impl Environment<'_> {
                 "its move waits for \"{to}\": {}",
                 theirs.message
             )));
+        }
+        if departure.phase != DeparturePhase::Stopping
+            && let Some(message) = rerun_warning(state, source)
+        {
+            return observe(self.confirmable(Confirmation::Rerun, message));
         }
         let [done, total] =
             [departure.progress.0, departure.progress.1].map(|it| Bytes(it).humanize());

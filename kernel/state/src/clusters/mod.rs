@@ -13,7 +13,7 @@ mod plan;
 mod publish;
 
 pub use self::arriving::departure_of;
-pub use self::departing::{ready_revision, target_of};
+pub use self::departing::{ready_revision, rerun_warning, target_of};
 pub use self::environment::{Reading, Readings, misnamed};
 pub use self::fit::{Fit, fit, inventory};
 pub use self::plan::{next_steps, placed_environments, read_interval};

@@ -117,6 +117,7 @@ pub(crate) fn stop(
     if departure.phase != DeparturePhase::Copying
         || state.running_revision(source) != Some(revision)
         || state.departure_failure(source, &departure).is_some()
+        || state.unconfirmed_rerun(source, |_| false).is_some()
     {
         return None;
     }

@@ -10,6 +10,7 @@ use kelson_model::declared::{POLICY, is_for_reconciler};
 use kelson_model::id::{AgentId, Revision};
 use kelson_model::object::ObjectKey;
 use kelson_model::overrides::Order;
+use kelson_model::ownership::Confirmation;
 use kelson_model::task::TaskState;
 use kelson_model::volume::{VOLUME, VolumeLabel, VolumeRole, VolumeState};
 
@@ -193,6 +194,29 @@ impl State {
         Some(format!(
             "{agent} cannot be reached, and has one of its tasks or volumes"
         ))
+    }
+
+    /// An object that the target would run again, unless a user has confirmed that. A Job counts in
+    /// every state, because it can start or end at any time. `is_done` decides for other kinds.
+    pub(crate) fn unconfirmed_rerun(
+        &self,
+        source: &str,
+        is_done: impl Fn(&Object) -> bool,
+    ) -> Option<ObjectKey> {
+        if self.sources.get(source)?.is_confirmed(Confirmation::Rerun) {
+            return None;
+        }
+        let runs_again = |object: &Object| match object.key.kind == "Job" {
+            true => object
+                .spec
+                .pointer("/suspend")
+                .is_none_or(|it| it.as_bool() != Some(true)),
+            false => is_done(object),
+        };
+        let found = self
+            .objects_of_source(source)
+            .find(|it| !it.is_removed && it.lifecycle.hook.is_none() && runs_again(it));
+        found.map(|it| it.key.clone())
     }
 
     /// Why a move cannot continue at its source.

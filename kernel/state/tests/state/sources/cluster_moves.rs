@@ -18,7 +18,8 @@ use serde_json::{Value, json};
 use crate::support::clusters::{PROD, Site, converse, eu_and_us, update};
 use crate::support::sources::accept;
 use crate::support::world::{
-    desired, launch, ns, service_in, spec, through_snapshot, volume_agent, with_volume,
+    desired, install, kind, launch, ns, service_in, spec, through_snapshot, volume_agent,
+    with_volume,
 };
 
 const SEEDS: u64 = 60;
@@ -536,4 +537,39 @@ fn a_route_behind_a_load_balancer_waits_until_the_target_trusts_every_hop() {
     let restricted = json!({"tls": {"acme": true}, "access": {"sourceRanges": ["192.0.2.1"]}});
     let lacks = lacks_for(&restricted, &old, &all);
     assert!(lacks.contains("reject TLS from the load"), "{lacks}");
+}
+
+#[test]
+fn a_job_that_appears_during_the_copy_holds_the_switch_until_it_is_confirmed() {
+    let mut model = Model::new();
+    let [eu, us] = &mut model.clusters;
+    let mut framework = install("2");
+    framework.description.kinds.push(kind("Job", &[""]));
+    eu.site
+        .world
+        .done(Command::InstallFramework(Box::new(framework)));
+    eu.site.assign("us");
+    us.site.assign("us");
+    converse(&mut eu.site, &mut us.site);
+    let job = ObjectKey::new("Job", ns("shop"), "import");
+    accept(
+        &mut eu.site.world,
+        PROD,
+        vec![desired(&job, spec("import", 1))],
+    );
+    converse(&mut eu.site, &mut us.site);
+    us.reconcile();
+    converse(&mut eu.site, &mut us.site);
+    let message = eu.site.message();
+    assert!(message.contains("would run again"), "{message}");
+
+    let ready = |it: &Cluster| ready_revision(&it.site.world.state, &it.site.readings, PROD);
+    let id = eu.ownership().departure.unwrap().id;
+    let revision = eu.site.world.applied(PROD).unwrap();
+    eu.propose(MoveStep::Stop(id, revision.clone()));
+    assert!(ready(eu).is_none() && !eu.ownership().is_stopped());
+    eu.site.confirm();
+    assert_eq!(ready(eu), Some(revision.clone()));
+    eu.propose(MoveStep::Stop(id, revision));
+    assert!(eu.ownership().is_stopped());
 }
