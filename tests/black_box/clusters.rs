@@ -5,7 +5,7 @@ use kelson_testkit::{Cli, Dev, Look, TestRepo};
 
 use crate::cluster::{DEADLINE, http_get, text};
 use crate::images::manifest;
-use crate::volume_setup::create_secret;
+use crate::volume_setup::{create_secret, shell};
 
 /// A Service that appends a line to its volume at each start, and prints the file.
 const BASE: &str = r#"apiVersion: kelson/v1
@@ -292,4 +292,41 @@ fn an_environment_moves_with_its_volume_once_the_target_can_run_it() {
     wait(&eu, "prod", &repo.commit("back").unwrap());
     assert_eq!(page(&us, "two\ntwo\n"), page(&eu, "200 OK"));
     assert!(page(&eu, "200 OK").len() > moved.len() && services(&us).is_empty());
+}
+
+#[test]
+fn a_move_waits_until_the_target_finds_the_repository_of_its_backups() {
+    let (repo, eu, us) = two_clusters();
+    let keys = [&eu, &us].map(|it| it.cli().ok(&["secret", "keys", "--public"]).unwrap());
+    repo.write("secrets/recipients", keys.concat()).unwrap();
+    let outside = tempfile::tempdir().unwrap();
+    shell(outside.path(), "chmod 777 .").unwrap();
+    create_secret(eu.cli(), outside.path(), "key").unwrap();
+    let path = outside.path().display();
+    let store = format!("url: \"file://{path}/store\", password: {{secretRef: key}}");
+    repo.write(
+        "kelson/base/store.yaml",
+        manifest("BackupStore", "offsite", &store),
+    )
+    .unwrap();
+    let backed_up = "path: data, backup: {store: offsite, schedule: manual}";
+    repo.write(
+        "kelson/base/web.yaml",
+        BASE.replace("path: data", backed_up),
+    )
+    .unwrap();
+    declare(&repo, "Environment", "prod", "overlay: app, cluster: eu");
+    wait(&eu, "prod", &release(&repo, "one"));
+    eu.cli().ok(&["backup", "create", "web", "--wait"]).unwrap();
+    connect(&eu, "us", &us);
+    connect(&us, "eu", &eu);
+
+    shell(outside.path(), "mv store/default hidden").unwrap();
+    declare(&repo, "Environment", "prod", "overlay: app, cluster: us");
+    let moved = repo.commit("move").unwrap();
+    until(&eu, &["why", "Environment/prod"], "it cannot back up to");
+    assert_eq!((services(&eu).len(), services(&us).len()), (1, 0));
+    shell(outside.path(), "mv -T hidden store/default").unwrap();
+    wait(&us, "prod", &moved);
+    us.cli().ok(&["backup", "create", "web", "--wait"]).unwrap();
 }

@@ -7,6 +7,7 @@
 //! For restore tests, `test_planner.rs` decides when, `test_placement.rs` what and where, and
 //! `test_jobs.rs` carries them out.
 
+mod arrival;
 mod control_plane;
 mod controller;
 mod dumps;

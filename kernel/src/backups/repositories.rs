@@ -25,7 +25,7 @@ use crate::handle::kernel::Kernel;
 
 /// How many agents are tried, since some may lack restic, a route or a mount.
 const MAX_AGENTS: usize = 3;
-const PROBE_TIMEOUT: Duration = Duration::from_secs(60);
+pub(super) const PROBE_TIMEOUT: Duration = Duration::from_secs(60);
 /// A list that makes no progress fails much sooner.
 const LIST_TIMEOUT: Duration = Duration::from_secs(30 * 60);
 const MAINTENANCE_TIMEOUT: Duration = Duration::from_secs(12 * 3600);

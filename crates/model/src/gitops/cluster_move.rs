@@ -155,6 +155,24 @@ pub struct Inventory {
     pub ingresses: Vec<(IngressNode, Vec<String>)>,
 }
 
+/// A backup store that the target of a move must be able to use.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct MovingStore {
+    /// Its BackupStore.
+    pub key: ObjectKey,
+    /// `file:///path` or `https://server/bucket/prefix`.
+    pub location: String,
+    /// The S3 region.
+    pub region: Option<String>,
+    /// PEM certificates that verify the server.
+    pub ca: Option<String>,
+    /// The ID of the repository, if the source has had a backup in it.
+    pub repository: Option<String>,
+    /// The source's volumes that are backed up to it.
+    pub volumes: Vec<VolumeId>,
+}
+
 /// What a move would do, GET /v1/plan/move.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]

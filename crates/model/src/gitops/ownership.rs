@@ -9,7 +9,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::cluster_move::{
-    Arrival, Departure, DeparturePhase, IngressNode, Inventory, MoveFailure,
+    Arrival, Departure, DeparturePhase, IngressNode, Inventory, MoveFailure, MovingStore,
 };
 use crate::id::{Digest, Index, Revision, VolumeId};
 use crate::object::Health;
@@ -195,6 +195,9 @@ pub struct EnvironmentReport {
     pub departure: Option<Departure>,
     /// While that is offered: what it needs.
     pub inventory: Option<Inventory>,
+    /// While that is copying: the stores of its volumes.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub stores: Vec<MovingStore>,
     /// Its move to there.
     pub arrival: Option<Arrival>,
     /// The revision that the cluster could start now, once it has the volumes.

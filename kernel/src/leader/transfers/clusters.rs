@@ -21,7 +21,7 @@ use kelson_model::volume_transfer::{TransferOrder, TransferReport};
 use kelson_proto::StreamError;
 use kelson_proto::v1::StreamFault;
 use kelson_state::State;
-use kelson_state::clusters::{Readings, departure_of, ready_revision, target_of};
+use kelson_state::clusters::{Readings, arriving_stores, departure_of, ready_revision, target_of};
 use kelson_state::command::{Command, MoveStep, UpdateOwnership};
 use parking_lot::Mutex;
 use tokio::sync::watch;
@@ -295,6 +295,7 @@ impl Mover {
         has_phase(&[DeparturePhase::Copying, DeparturePhase::Stopping]).await?;
         let arrival = || self.leader.state().ownership(source)?.arrival.clone();
         let Arrival { from, volumes, .. } = arrival().ok_or_else(ended)?;
+        self.probe_stores().await?;
         let imported = import_certificates(&self.leader, source, &from).await;
         imported.map_err(|why| {
             StreamError::unavailable(format!("cannot copy its certificates: {why}"))
@@ -311,6 +312,24 @@ impl Mover {
             return Err(StreamError::failed("the final copy was interrupted"));
         }
         has_phase(&[DeparturePhase::Stopping]).await
+    }
+
+    /// It precedes the receivers, without which the source never stops its tasks.
+    async fn probe_stores(&self) -> Outcome {
+        let source = self.source.as_str();
+        let find = |state: &State, readings: &Readings| arriving_stores(state, readings, source);
+        for (store, agents) in self.wait_for(find).await? {
+            for agent in agents {
+                let probed = self
+                    .leader
+                    .probe_arriving_store(source, &store, agent)
+                    .await;
+                probed.map_err(|why| {
+                    StreamError::failed(format!("it cannot back up to {}: {why}", store.key))
+                })?;
+            }
+        }
+        Ok(())
     }
 
     /// Returns nothing for a volume that has received its final pass in an earlier attempt.

@@ -1,6 +1,9 @@
 //! The next step of a cluster that an Environment names, but that does not own it.
 
-use kelson_model::cluster_move::{Arrival, Departure, DeparturePhase};
+use std::collections::BTreeSet;
+
+use kelson_model::cluster_move::{Arrival, Departure, DeparturePhase, MovingStore};
+use kelson_model::id::AgentId;
 use kelson_model::ownership::{ClusterRole, Confirmation, EnvironmentReport, Observation};
 
 use super::environment::{Environment, Readings, blocked, misnamed, observe, report_in, waiting};
@@ -22,6 +25,25 @@ pub fn departure_of<'a>(
         .departure
         .as_ref();
     departure.filter(|it| it.id == arrival.id && Some(&*it.to) == state.own_cluster())
+}
+
+/// The stores of an arriving Environment, each with the agents that would back up to it.
+pub fn arriving_stores(
+    state: &State,
+    readings: &Readings,
+    source: &str,
+) -> Option<Vec<(MovingStore, BTreeSet<AgentId>)>> {
+    let arrival = state.ownership(source)?.arrival.as_ref()?;
+    let stores = &report_in(readings, &arrival.from, source)?.stores;
+    let with_agents = |store: &MovingStore| {
+        let own = arrival
+            .volumes
+            .iter()
+            .filter(|it| store.volumes.contains(&it.0));
+        let agents = own.filter_map(|it| Some(state.volumes.get(&it.1)?.agent));
+        (store.clone(), BTreeSet::from_iter(agents))
+    };
+    Some(stores.iter().map(with_agents).collect())
 }
 
 impl Environment<'_> {

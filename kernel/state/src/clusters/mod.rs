@@ -12,7 +12,7 @@ mod forwarding;
 mod plan;
 mod publish;
 
-pub use self::arriving::departure_of;
+pub use self::arriving::{arriving_stores, departure_of};
 pub use self::departing::{ready_revision, rerun_warning, target_of};
 pub use self::environment::{Reading, Readings, misnamed};
 pub use self::fit::{Fit, fit, inventory};

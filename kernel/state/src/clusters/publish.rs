@@ -3,9 +3,11 @@
 use core::net::SocketAddr;
 use std::collections::{BTreeMap, BTreeSet};
 
-use kelson_model::cluster_move::{DeparturePhase, IngressNode};
+use kelson_model::backup_spec::BACKUP_STORE;
+use kelson_model::cluster_move::{Departure, DeparturePhase, IngressNode, MovingStore};
 use kelson_model::declared::{self, ENVIRONMENT};
 use kelson_model::id::Revision;
+use kelson_model::object::ObjectKey;
 use kelson_model::outlook::RolledBack;
 use kelson_model::ownership::{
     ClusterReport, ClusterRole, Deployment, EnvironmentReport, Ownership,
@@ -67,6 +69,7 @@ pub fn cluster_report(state: &State, now: SoakClock) -> ClusterReport {
 fn describe(state: &State, record: &SourceRecord, ownership: &Ownership) -> EnvironmentReport {
     let (found, departure) = (&ownership.observation, ownership.departure.as_ref());
     let is_offered = departure.is_some_and(|it| it.phase == DeparturePhase::Offered);
+    let copying = departure.filter(|it| it.phase == DeparturePhase::Copying);
     let preflight = record.outlook.preflight.as_ref();
     let ready = preflight.filter(|it| it.obstacle.is_none() && !found.is_blocked);
     EnvironmentReport {
@@ -82,10 +85,37 @@ fn describe(state: &State, record: &SourceRecord, ownership: &Ownership) -> Envi
         is_blocked: found.is_blocked,
         departure: departure.cloned(),
         inventory: is_offered.then(|| inventory(state, &record.name)),
+        stores: copying.map(|it| stores(state, it)).unwrap_or_default(),
         arrival: ownership.arrival.clone(),
         ready_for: ready.map(|it| it.revision.clone()),
         failure: ownership.failure.as_ref().map(|it| it.message.clone()),
     }
+}
+
+fn stores(state: &State, departure: &Departure) -> Vec<MovingStore> {
+    let mut users = BTreeMap::<ObjectKey, Vec<_>>::new();
+    for label in &departure.volumes {
+        if let Some(spec) = state.backup_spec(&label.object, &label.name) {
+            let key = ObjectKey::new(BACKUP_STORE, label.object.namespace.clone(), &spec.store);
+            users.entry(key).or_default().push(label.id);
+        }
+    }
+    let all = users.into_iter().filter_map(|(key, volumes)| {
+        let spec = state.backup_store(&key.namespace, &key.name).ok()?;
+        let location = spec.location().ok()?;
+        let known = state.backups.get(&key).map(|it| &it.known);
+        let known = known.filter(|it| it.location == location && !it.id.is_empty());
+        let repository = known.map(|it| it.id.clone());
+        Some(MovingStore {
+            key,
+            location,
+            region: spec.region,
+            ca: spec.ca,
+            repository,
+            volumes,
+        })
+    });
+    all.collect()
 }
 
 pub(super) fn ingress_node(state: &State, agent: &Agent) -> Option<IngressNode> {
