@@ -2,8 +2,8 @@
 //!
 //! *Assumes*: the old ingress connects from the address that it advertises.
 
+use core::net::IpAddr;
 use std::collections::BTreeSet;
-use std::net::IpAddr;
 
 use kelson_model::agent::{PROXY_PROTOCOL, TRUSTED_PROXIES};
 use kelson_model::cluster_move::{IngressNode, Inventory};

@@ -16,7 +16,6 @@ use kelson_model::volume::{VOLUME, VolumeLabel, VolumeRole, VolumeState};
 
 use super::State;
 use crate::object::Object;
-use crate::placement::attribute;
 use crate::record::Volume;
 use crate::tasks::TaskRef;
 
@@ -114,9 +113,10 @@ impl State {
 
     /// Describes an ingress that can neither forward a Route nor accept forwarded TLS.
     pub(crate) fn outdated_ingress(&self) -> Option<String> {
+        let needed = Capability::TEMPLATE_V5.attribute;
         let agent = self
             .ingress_agents()
-            .find(|it| attribute(it, Capability::TEMPLATE_V5.attribute).is_none())?;
+            .find(|it| !it.description.attributes.contains_key(needed))?;
         Some(format!(
             "the ingress of agent \"{}\" is too old for forwarded Routes; upgrade that agent",
             agent.description.name
