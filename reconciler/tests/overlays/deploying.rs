@@ -179,7 +179,7 @@ fn two_may_name_their_own_directory_and_a_cycle_is_an_error() {
 #[test]
 fn a_vendored_base_finds_its_files_its_component_and_the_secrets_above_it() {
     let mut repo = repository();
-    let run = "run:\n  command: cache\n  env: {KEY: {secretRef: $(vars.name)-key}}\n  \
+    let run = "run:\n  command: cache\n  env: {SECRET: {secretRef: $(vars.name)-key}}\n  \
         files: [{path: lock, source: ./locks/$(vars.count).lock}, {path: etc, source: etc}]";
     repo.write(
         "apps/cache/base/cache.yaml",
@@ -210,7 +210,7 @@ fn a_vendored_base_finds_its_files_its_component_and_the_secrets_above_it() {
         let run = &spec("Service")["run"];
         assert_eq!(run["files"][0]["digest"], digest("locks/3.lock"));
         assert_eq!(run["files"][1]["digest"], digest("etc/a.conf"));
-        assert_eq!(run["env"]["KEY"]["digest"], digest(secret));
+        assert_eq!(run["env"]["SECRET"]["digest"], digest(secret));
         assert_eq!(spec("Framework")["digest"], digest("cache.wasm"));
     }
 }

@@ -160,7 +160,7 @@ fn the_files_of_instances_are_not_manifests() {
 #[test]
 fn an_instance_prefers_its_own_secret_to_the_shared_one() {
     let mut repo = customers();
-    let web = WEB.replace("web,", "web, env: {KEY: {secretRef: key}},");
+    let web = WEB.replace("web,", "web, env: {SECRET: {secretRef: key}},");
     repo.write("kelson/base/web.yaml", &document("Service", "web", &web));
     let missing = render(&mut repo, "customers-acme");
     assert!(
@@ -174,7 +174,7 @@ fn an_instance_prefers_its_own_secret_to_the_shared_one() {
     for (name, file) in [("customers-acme", own), ("customers-bolt", shared)] {
         let spec = pinned_spec(&render(&mut repo, name));
         let digest = Digest::of(file.as_bytes());
-        assert_eq!(spec["run"]["env"]["KEY"]["digest"], json!(digest));
+        assert_eq!(spec["run"]["env"]["SECRET"]["digest"], json!(digest));
     }
 }
 

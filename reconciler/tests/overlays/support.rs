@@ -22,7 +22,7 @@ pub(crate) fn frameworks() -> Vec<FrameworkRow> {
     let mut schema: Value = serde_json::from_str(schema).unwrap();
     // The fixture's schema has no secrets.
     schema["properties"]["run"]["properties"]["env"]["properties"] =
-        serde_json::json!({"KEY": {"type": "object"}});
+        serde_json::json!({"SECRET": {"type": "object"}});
     let service = KindDescription {
         kind: "Service".to_owned(),
         schema,
