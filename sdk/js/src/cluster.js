@@ -1,12 +1,11 @@
 // The seat's rows, kept up to date from turn to turn. A cache: `restore` rebuilds it.
 
-import { NOWHERE, columnsOf } from "./columns.js";
+import { NOWHERE, TABLE, columnsOf } from "./columns.js";
 import { FUEL } from "./fuel.js";
 import {
   Agent, OF_AGENTS, OF_TASKS, OF_WORKLOADS, Task, Workload, dropAgent, dropTask, dropWorkload,
   updateAgent, updateTask, updateWorkload,
 } from "./rows.js";
-import { TABLE } from "./tables.js";
 
 /** @import { ById, Ids } from "./ids.js" */
 /** @import { AgentColumns, Tables, TaskColumns, WorkloadColumns } from "./treaty.js" */

@@ -34,3 +34,14 @@ export function valuesOf(row) {
   for (const [name, { get }] of Object.entries(members)) if (get) values[name] = get.call(row);
   return values;
 }
+
+/** The arguments of `tables.pages`. */
+export const TABLE = {
+  workloads: 0,
+  tasks: 1,
+  agents: 2,
+  offers: 3,
+  refusals: 4,
+  calls: 5,
+  messages: 6,
+};

@@ -1,7 +1,7 @@
 // What a turn is shown beside rows and offers: refusals, calls and messages.
 
+import { TABLE } from "./columns.js";
 import { FUEL } from "./fuel.js";
-import { TABLE } from "./tables.js";
 
 /** @import { Context } from "./context.js" */
 /** @import { ById, Ids } from "./ids.js" */

@@ -1,7 +1,7 @@
 // The offers of a turn, which stay columns until tasks are to start from them.
 
+import { TABLE } from "./columns.js";
 import { FUEL } from "./fuel.js";
-import { TABLE } from "./tables.js";
 
 /** @import { Context } from "./context.js" */
 /** @import { ById, Ids } from "./ids.js" */
