@@ -81,13 +81,17 @@ export function offersOf(runs) {
   const offers = new Map();
   for (const { page, from, to } of runs) {
     const { offer, key, agent, count } = page.columns();
-    for (let row = from; row < to; row++) {
-      const only = key[row] >= PINNED ? agent[row] : 0;
-      const name = nameOf(page.generation[row], key[row] % TAGS, only);
-      const one = { id: offer[row], agent: agent[row], count: count[row] };
-      const others = offers.get(name);
-      if (others) others.push(one);
-      else offers.set(name, [one]);
+    const { generation } = page;
+    // Adjacent rows usually answer the same demand, whose name is costly to build.
+    for (let row = from; row < to; ) {
+      const demand = key[row];
+      const isPinned = demand >= PINNED;
+      const first = generation[row];
+      const name = nameOf(first, demand % TAGS, isPinned ? agent[row] : 0);
+      const alike = offers.get(name) ?? [];
+      offers.set(name, alike);
+      do alike.push({ id: offer[row], agent: agent[row], count: count[row] });
+      while (++row < to && !isPinned && key[row] === demand && generation[row] === first);
     }
   }
   return offers;

@@ -78,7 +78,8 @@ export function start(context, look, starts, options) {
     const name = nameOf(generation, terms.tag, whole("an agent", agent, LAST_AGENT));
     const offers = look.offers && (look.offersByName ??= offersOf(look.offers)).get(name);
     const launched = offers ? launch(context, look, slots, agent, offers, terms, options) : 0;
-    slots.forEach((slot, at) => (at < launched ? result.started : result.waiting).push(slot));
+    for (let at = 0; at < launched; at++) result.started.push(slots[at]);
+    for (let at = launched; at < slots.length; at++) result.waiting.push(slots[at]);
     context.spent += FUEL.demand;
     if (launched === slots.length) continue;
     unmet.agents.push(agent);
