@@ -34,6 +34,38 @@ test("history compares revisions, and a branch's plan shows its placements", asy
   await expect(page.getByRole("alert")).toContainText('no branch or commit "typo"');
 });
 
+test("a fleet's instances are one table, which says why a release has stopped @slow", async ({
+  page,
+  project,
+}) => {
+  const overlay = { apiVersion: "kelson/v1", kind: "Overlay", metadata: { name: "app" } };
+  const release = (service: string) => ({ "base/app.yaml": service });
+  await project.push(
+    {
+      "kelson/shops.yaml": project.manifest("Environment", "shops", {
+        overlay: "app",
+        each: { files: "shops/*.yaml" },
+        steps: [{ labels: { ring: "canary" } }],
+      }),
+      "kelson/overlay.yaml": JSON.stringify({ ...overlay, spec: { bases: ["../base"] } }),
+      "shops/acme.yaml": "vars: {}",
+      "shops/bolt.yaml": "labels: {ring: canary}",
+      ...release(project.service("v1")),
+    },
+    "Add the fleet",
+  );
+  await page.goto("/ui/environments");
+  const rows = page.getByRole("table", { name: `Instances of ${project.name}/shops` }).locator("tbody tr");
+  await expect(rows).toHaveText([/shops-acme.*Healthy/, /shops-bolt.*Healthy/]);
+  await expect(page.getByRole("region", { name: `${project.name}/shops-acme` })).toHaveCount(0);
+
+  const update = { progressDeadline: "3s", minHealthyTime: "1s" };
+  const broken = project.service("v2", { run: { command: "false" }, update });
+  await project.push(release(broken), "Break the app");
+  await expect(rows).toHaveText([/shops-bolt/, /shops-acme.*has stopped/], { timeout: 60_000 });
+  await checkAccessibility(page);
+});
+
 test("a revision is promoted and approved, and a superseded approval is rejected @slow", async ({
   page,
   project,

@@ -4,6 +4,7 @@ import { Loaded } from "@/components/Loaded";
 import { Page } from "@/components/Page";
 import { ScrollArea } from "@/components/ScrollArea";
 import { Clusters } from "./Clusters";
+import { Instances } from "./Instances";
 import { Stage } from "./Stage";
 import { previousOf, type Source, useSources } from "./useSources";
 import "./gitops.css";
@@ -54,6 +55,22 @@ function Pipelines({ environments }: { environments: Source[] }) {
   });
 }
 
+function Environments({ sources }: { sources: Source[] }) {
+  const all = sources.filter(({ status }) => status.name.startsWith("Environment/"));
+  const fleets = all.filter(({ status }) => status.isFleet);
+  const names = new Set(fleets.map(({ status }) => status.name));
+  // An instance whose fleet the user cannot see is a stage of its own.
+  const stages = all.filter(({ status }) => !names.has(status.instance?.fleet ?? ""));
+  return (
+    <>
+      <Pipelines environments={stages} />
+      {fleets.map((fleet) => (
+        <Instances key={fleet.status.name} fleet={fleet} all={all} />
+      ))}
+    </>
+  );
+}
+
 export function EnvironmentsPage() {
   return (
     <Page
@@ -62,11 +79,7 @@ export function EnvironmentsPage() {
     >
       <Clusters />
       <Loaded query={useSources()}>
-        {({ items }) => (
-          <Pipelines
-            environments={items.filter(({ status }) => status.name.startsWith("Environment/"))}
-          />
-        )}
+        {({ items }) => <Environments sources={items} />}
       </Loaded>
     </Page>
   );
