@@ -14,9 +14,8 @@ use crate::state::State;
 
 /// The Environments that have, or had, a `cluster`.
 pub fn placed_environments(state: &State) -> impl Iterator<Item = String> {
-    let names = state
-        .objects_of_kind(ENVIRONMENT)
-        .map(|it| source_name(it.0));
+    let candidates = state.placement_candidates().into_iter();
+    let names = candidates.map(|it| source_name(&it));
     names.filter(move |it| state.ownership(it).is_some() || state.declared_cluster(it).is_some())
 }
 

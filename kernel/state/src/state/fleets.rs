@@ -1,5 +1,7 @@
 //! Answers queries about fleets and their instances.
 
+use std::collections::BTreeSet;
+
 use kelson_model::declared::{self, ENVIRONMENT, Git, Instance, SourceSpec};
 use kelson_model::feature::Feature;
 use kelson_model::id::Revision;
@@ -77,16 +79,22 @@ impl State {
 
     /// The secret of the same name that a fleet shares with the instance in a secret's namespace.
     pub fn shared_secret(&self, secret: &SecretName) -> Option<SecretName> {
-        let quoted = format!("\"{}\"", secret.namespace);
-        let all = self.objects_of_kind(ENVIRONMENT);
-        let all = all.map(|(_, it)| it.accepted_spec());
-        let mut candidates = all.filter(|it| it.text().contains(&quoted));
-        let namespace = candidates.find_map(|it| {
-            let spec = SourceSpec::from_spec(it).ok()?;
-            let is_here = spec.namespace.as_deref() == Some(secret.namespace.as_str());
-            spec.instance?.shared_secrets.filter(|_| is_here)
+        let index = &self.directory.environments;
+        let candidates = index.deploying_to(secret.namespace.as_str())?;
+        let namespace = candidates.iter().find_map(|key| {
+            let spec = SourceSpec::from_spec(self.objects.get(key)?.accepted_spec()).ok()?;
+            spec.instance?.shared_secrets
         })?;
         let name = secret.name.clone();
         Some(SecretName { namespace, name })
+    }
+
+    /// A superset of the Environments that have, or had, a `cluster`.
+    pub(crate) fn placement_candidates(&self) -> BTreeSet<ObjectKey> {
+        let owned = self.sources.iter().filter(|it| it.1.ownership.is_some());
+        let owned = owned.filter_map(|it| declared::source_key(it.0));
+        let owned = owned.filter(|it| it.kind == ENVIRONMENT && self.objects.contains_key(it));
+        let declaring = self.directory.environments.placed.iter().cloned();
+        owned.chain(declaring).collect()
     }
 }

@@ -12,6 +12,8 @@ use kelson_model::resources::{Amount, Resources};
 
 use super::Records;
 use super::agent_loss::AgentCounts;
+use super::environment_index::EnvironmentIndex;
+use super::host_index::HostIndex;
 use crate::object::Object;
 use crate::record::{Agent, Framework};
 
@@ -57,6 +59,8 @@ pub(super) struct LookupIndex {
     autoscaled: OrdSet<WorkloadId>,
     /// Objects that are not in sync with their source.
     unsynced: OrdSet<ObjectKey>,
+    pub(super) environments: EnvironmentIndex,
+    pub(super) hosts: HostIndex,
     handlers: OrdMap<String, Handlers>,
     terminating: OrdSet<ObjectKey>,
     /// Tasks with open agent drift.
@@ -142,6 +146,8 @@ impl LookupIndex {
 
     /// Indexes an object by its sync status and its workload.
     pub(super) fn put_object(&mut self, object: &Arc<Object>) {
+        self.environments.put(object);
+        self.hosts.put(object);
         let key = &object.key;
         match (object.sync() != Sync::Synced, self.unsynced.contains(key)) {
             (true, false) => self.unsynced.insert(key.clone()),
@@ -161,6 +167,8 @@ impl LookupIndex {
     /// Forgets a key that no longer has an object.
     pub(super) fn forget_key(&mut self, key: &ObjectKey) {
         self.unsynced.remove(key);
+        self.environments.forget(key);
+        self.hosts.forget(key);
     }
 
     pub(super) fn unsynced(&self) -> &OrdSet<ObjectKey> {

@@ -75,7 +75,6 @@ impl State {
         written: impl IntoIterator<Item = &'a ObjectKey>,
         tenancy: &Tenancy,
     ) -> Result<(), Refusal> {
-        let mut claims = None;
         for key in written.into_iter().filter(|key| key.kind == ROUTE) {
             let Some(spec) = self.objects.get(key).and_then(|it| self.route(it)) else {
                 continue;
@@ -95,12 +94,10 @@ impl State {
             if let Some(error) = tenancy.route_field_denial(&key.namespace, &spec) {
                 return refuse(Code::BeyondRights, error.message, error.hint);
             }
-            let claims = claims.get_or_insert_with(|| self.host_claims());
-            if let Some(why) = spec
-                .claims()
-                .iter()
-                .find_map(|(_, it)| claims.conflict(it, &key.namespace))
-            {
+            if let Some(why) = spec.claims().iter().find_map(|(_, it)| {
+                self.host_claims(it, &key.namespace)
+                    .conflict(it, &key.namespace)
+            }) {
                 return refuse(Code::BadRoute, why, host_claims::HINT);
             }
         }
@@ -125,16 +122,16 @@ impl State {
         self.check_routes([key], &Tenancy::default())
     }
 
-    fn host_claims(&self) -> HostClaims {
+    /// The claims of other namespaces that can conflict with a host.
+    fn host_claims(&self, wanted: &str, namespace: &Namespace) -> HostClaims {
         let mut claims = HostClaims::default();
-        for (object, spec) in self.routes() {
-            // A host that was removed manually returns when the drift is corrected.
-            let accepted = object
-                .by_hand
-                .as_ref()
-                .and_then(|it| RouteSpec::from_spec(&it.accepted).ok());
-            for (_, host) in accepted.iter().chain([&spec]).flat_map(RouteSpec::claims) {
-                claims.insert(&host, &object.key.namespace);
+        for (host, key) in self.directory.hosts.overlapping(wanted) {
+            let object = self
+                .objects
+                .get(key)
+                .filter(|_| key.namespace != *namespace);
+            if object.is_some_and(|it| self.route(it).is_some()) {
+                claims.insert(&host, &key.namespace);
             }
         }
         claims

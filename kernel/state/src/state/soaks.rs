@@ -55,12 +55,10 @@ impl State {
 
     /// The environments that take their revisions directly from this one.
     pub(super) fn next_environments(&self, source: &str) -> Vec<(String, SourceSpec)> {
-        // Most Environments of a large cluster are instances, which need not be parsed.
-        let all = self.objects_of_kind(ENVIRONMENT);
-        let all = all.filter(|(_, it)| it.spec.text().contains("\"after\""));
-        let all = all.filter_map(|(_, it)| {
-            let spec = SourceSpec::from_spec(&it.spec).ok()?;
-            Some((declared::source_name(&it.key), spec))
+        let all = self.directory.environments.promoted.iter();
+        let all = all.filter_map(|key| {
+            let spec = SourceSpec::from_spec(&self.objects.get(key)?.spec).ok()?;
+            Some((declared::source_name(key), spec))
         });
         all.filter(|(name, spec)| spec.preceding_environment(name).as_deref() == Some(source))
             .collect()

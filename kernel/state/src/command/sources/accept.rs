@@ -1,5 +1,6 @@
 //! Switches a source to a staged revision. Objects, inventory and revision change atomically.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use kelson_model::access::Role;
@@ -175,7 +176,11 @@ pub(crate) fn apply(
         );
         changes.extend(set_object(state, context, from, desired));
     }
-    let new_owners = state.transfer_targets(&command.source);
+    // The search visits every source, and only a removal can be a transfer.
+    let new_owners = match removals().next() {
+        Some(_) => state.transfer_targets(&command.source),
+        None => BTreeMap::new(),
+    };
     if removals()
         .filter(|key| new_owners.contains_key(key))
         .count()
