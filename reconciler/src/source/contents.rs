@@ -1,7 +1,5 @@
 //! Reads the contents of a commit's files.
 
-use std::path::Path;
-
 use bytes::Bytes;
 use git2::{ErrorCode, ObjectType, Odb, Oid, Repository};
 use kelson_model::id::Revision;
@@ -32,7 +30,7 @@ impl GitSource {
     /// `Gone`.
     pub fn blob_at(&self, revision: &Revision, path: &str) -> Result<Artifact, SourceError> {
         let path = normalised(path)?;
-        self.read(|repository| {
+        self.read_paths(|repository, directories| {
             if path.is_empty() {
                 return Err(SourceError::NotAFile {
                     path: ".".to_owned(),
@@ -40,8 +38,8 @@ impl GitSource {
                 });
             }
             let tree = tree_of(repository, revision)?;
-            let entry = tree
-                .get_path(Path::new(&path))
+            let (id, mode) = directories
+                .entry(repository, &tree, &path)
                 .map_err(|cause| match cause.code() {
                     ErrorCode::NotFound => SourceError::NoSuchPath {
                         path: path.clone(),
@@ -51,20 +49,20 @@ impl GitSource {
                         cause,
                     ),
                 })?;
-            if let Some(found) = not_a_file(entry.filemode()) {
+            if let Some(found) = not_a_file(mode) {
                 return Err(SourceError::NotAFile {
                     path: path.clone(),
                     found,
                 });
             }
-            self.check_size(repository, entry.id(), &path)?;
-            let bytes = content(repository, entry.id(), &path)?;
+            self.check_size(repository, id, &path)?;
+            let bytes = content(repository, id, &path)?;
             if is_lfs_pointer(&bytes) {
                 return Err(SourceError::LfsPointer { path: path.clone() });
             }
-            let mode = file_mode(entry.filemode());
+            let mode = file_mode(mode);
             Ok(Artifact {
-                blob: BlobId::from_oid(entry.id()),
+                blob: BlobId::from_oid(id),
                 mode,
                 bytes,
             })
@@ -80,13 +78,12 @@ impl GitSource {
         revision: &Revision,
         paths: &[&str],
     ) -> Result<Vec<Option<BlobId>>, SourceError> {
-        self.read(|repository| {
+        self.read_paths(|repository, directories| {
             let tree = tree_of(repository, revision)?;
             let id_of = |path: &&str| {
                 let path = normalised(path).ok().filter(|path| !path.is_empty())?;
-                let entry = tree.get_path(Path::new(&path)).ok()?;
-                let is_file = not_a_file(entry.filemode()).is_none();
-                is_file.then(|| BlobId::from_oid(entry.id()))
+                let (id, mode) = directories.entry(repository, &tree, &path).ok()?;
+                not_a_file(mode).is_none().then(|| BlobId::from_oid(id))
             };
             Ok(paths.iter().map(id_of).collect())
         })

@@ -11,6 +11,7 @@ use parking_lot::Mutex;
 use super::commits::{MAX_SPEC_BYTES, revision_of, tree_of, truncate_summary};
 use super::entries::{CommitTree, paths_below};
 use super::error::{SourceError, commit_location};
+use super::large_directories::LargeDirectories;
 use super::limits::Limits;
 use super::listing::{Artifact, Listing, ManifestSource, TreeFile};
 use super::object_id::BlobId;
@@ -242,6 +243,17 @@ impl GitSource {
         self.with_repository(&mut state, |repository, _| operation(repository))
     }
 
+    /// Like [`Self::read`], for an operation that finds files by path.
+    pub(super) fn read_paths<T>(
+        &self,
+        operation: impl FnOnce(&Repository, &mut LargeDirectories) -> Result<T, SourceError>,
+    ) -> Result<T, SourceError> {
+        let mut state = self.state();
+        self.with_repository(&mut state, |repository, cache| {
+            operation(repository, &mut cache.large)
+        })
+    }
+
     /// Runs a slow operation on a separate handle, so that it blocks no other caller.
     pub(super) fn read_unlocked<T>(
         &self,
@@ -264,6 +276,11 @@ impl GitSource {
     #[cfg(test)]
     pub(super) fn trees_read(&self) -> u64 {
         self.state().cache.trees_read
+    }
+
+    #[cfg(test)]
+    pub(super) fn directories_read(&self) -> u64 {
+        self.state().cache.large.read
     }
 
     fn state(&self) -> parking_lot::MutexGuard<'_, State> {

@@ -31,6 +31,7 @@ mod git;
 mod history;
 mod ignore;
 mod ignore_syntax;
+mod large_directories;
 mod limits;
 mod listing;
 mod location;

@@ -9,6 +9,7 @@ use imbl::OrdSet;
 use super::entries::{CommitTree, drop_harmless_links};
 use super::error::SourceError;
 use super::ignore::{FILE_NAME, IgnoreFile, IgnoreFileError, IgnoreStack};
+use super::large_directories::LargeDirectories;
 use super::limits::Limits;
 use super::listing::{FileMode, Listing, TreeError, TreeErrorKind, TreeFile, display_name};
 use super::object_id::BlobId;
@@ -73,6 +74,7 @@ pub(super) struct TreeCache {
     /// The directory that was listed last, and all manifests below it.
     root: Option<Arc<DirectoryListing>>,
     files: OrdSet<TreeFile>,
+    pub(super) large: LargeDirectories,
     /// The number of trees read so far, for tests.
     pub(super) trees_read: u64,
 }

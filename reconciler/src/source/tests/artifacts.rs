@@ -46,6 +46,25 @@ fn any_file_can_be_read_by_its_path() {
 }
 
 #[test]
+fn a_large_directory_is_read_once_for_all_of_its_files() {
+    let repository = Repository::new();
+    let paths = Vec::from_iter((0..70).map(|it| format!("customers/{it}.yaml")));
+    paths.iter().for_each(|it| repository.write(it, "old"));
+    let first = repository.commit(&[]);
+    let second = repository.commit(&[("customers/7.yaml", "new")]);
+    let source = repository.open();
+    for path in &paths {
+        assert_eq!(source.blob_at(&first, path).unwrap().bytes, "old");
+    }
+    assert_eq!(source.directories_read(), 1);
+    let changed = source.blob_at(&second, "customers/7.yaml").unwrap();
+    assert_eq!(changed.bytes, "new");
+    let missing = source.blob_at(&second, "customers/70.yaml");
+    assert!(matches!(missing, Err(SourceError::NoSuchPath { .. })));
+    assert_eq!(source.directories_read(), 2);
+}
+
+#[test]
 fn an_unreadable_path_reports_the_reason() {
     let repository = Repository::new();
     repository.write("big", vec![0; 1001]);
