@@ -233,6 +233,11 @@ impl Loader {
         self.file_cache.cache.parsed()
     }
 
+    /// For a fleet: how many instances were rendered so far.
+    pub fn instances_rendered(&self) -> u64 {
+        self.instances.as_ref().map_or(0, |it| it.rendered)
+    }
+
     /// The number of file checks so far, whether or not they required parsing.
     pub fn checked(&self) -> u64 {
         self.checked

@@ -12,11 +12,13 @@ use kelson_model::route::RouteSpec;
 use kelson_model::source::Fault;
 use kelson_reconciler_core::fleet::{Fleet, Pattern, set_cluster};
 use kelson_reconciler_core::manifest::{
-    InstanceFile, Kinds, LoadedCommit, LoadedObject, Objects, is_within,
+    InstanceFile, Kinds, LoadedCommit, LoadedObject, Objects, Parameters, is_within,
 };
 use kelson_reconciler_core::plan::is_guarded;
+use parking_lot::Mutex;
 
 use super::desired::{DesiredState, Loader};
+use super::parallel::parallel_map;
 use super::validator::SchemaOnly;
 use crate::source::{ManifestSource, SourceError};
 
@@ -37,17 +39,29 @@ struct Entry {
     references: Option<BTreeSet<String>>,
 }
 
+/// What rendering a file has found.
+struct Rendering {
+    entry: Entry,
+    /// The directories with its manifests.
+    directories: BTreeSet<String>,
+    has_transient_error: bool,
+}
+
 /// Loads successive revisions of one fleet.
 ///
-/// *Flow*: each instance is rendered, and its Environment gets the digest of the result. It is
-/// rendered again only if a commit changes its file, a file that it references, or a manifest.
+/// *Flow*: the instances are rendered in parallel, and the Environment of each gets the digest of
+/// the result. One is rendered again only if a commit changes its file, a file that it references,
+/// or a manifest.
 ///
 /// *Guarantees*: the errors of an instance's objects are left to the instance. They only change its
 /// digest.
 pub(super) struct InstanceLoader {
     pub(super) fleet: Fleet,
     pub(super) tenancy: Tenancy,
-    renderer: Loader,
+    /// The idle loaders, at most one per thread. Each keeps the manifests that it has parsed.
+    renderers: Mutex<Vec<Loader>>,
+    /// The number of instances rendered so far.
+    pub(super) rendered: u64,
     /// The revision of the last load, and the fingerprint of its kinds.
     loaded: Option<(Revision, Digest)>,
     entries: BTreeMap<String, Entry>,
@@ -70,7 +84,8 @@ impl InstanceLoader {
         Self {
             fleet,
             tenancy,
-            renderer: Loader::new(Arc::new(SchemaOnly)),
+            renderers: Mutex::default(),
+            rendered: 0,
             loaded: None,
             entries: BTreeMap::new(),
             objects: Objects::default(),
@@ -102,28 +117,38 @@ impl InstanceLoader {
         }
         let (changed, mut faults) = (changed.unwrap_or_default(), files.errors);
         let mut loaded = LoadedCommit::default();
+        let mut outdated = Vec::new();
         for (path, name) in files.names {
             let is_current = |it: &Entry| {
                 let touches = |path: &String| is_touched(&changed, path);
                 let references = it.references.as_ref();
                 !touches(&path) && references.is_some_and(|all| !all.iter().any(touches))
             };
-            let entry = match before.remove(&path).filter(is_current) {
-                Some(entry) => entry,
-                None => {
-                    let entry = self.render(source, kinds, (&path, &name), &mut desired)?;
-                    match &entry.object {
-                        Ok(object) => objects.insert(Arc::clone(object)),
-                        Err(_) => objects.retain(|it| it.desired.key != entry.key),
-                    }
-                    entry
-                }
-            };
+            match before.remove(&path).filter(is_current) {
+                Some(entry) => drop(self.entries.insert(path, entry)),
+                None => outdated.push((path, name)),
+            }
+        }
+        let renderings = parallel_map(&outdated, |(path, name)| {
+            self.render(source, kinds, (path.as_str(), name.as_str()))
+        });
+        for ((path, _), rendering) in outdated.into_iter().zip(renderings) {
+            let rendering = rendering?;
+            self.rendered += 1;
+            self.directories.extend(rendering.directories);
+            desired.has_transient_error |= rendering.has_transient_error;
+            let entry = rendering.entry;
+            match &entry.object {
+                Ok(object) => objects.insert(Arc::clone(object)),
+                Err(_) => objects.retain(|it| it.desired.key != entry.key),
+            }
+            self.entries.insert(path, entry);
+        }
+        for (path, entry) in &self.entries {
             if let Err(errors) = &entry.object {
                 faults.extend(errors.iter().cloned());
                 (loaded.in_invalid_files).insert(entry.key.clone(), path.clone());
             }
-            self.entries.insert(path, entry);
         }
         if !before.is_empty() {
             objects.retain(|it| !before.contains_key(&it.desired.origin.file));
@@ -141,7 +166,7 @@ impl InstanceLoader {
 
     /// Finds the hosts that this commit gives to each branch. One that all would share is left out.
     fn find_hosts(
-        &mut self,
+        &self,
         source: &dyn ManifestSource,
         kinds: &Kinds,
         desired: &mut DesiredState,
@@ -149,12 +174,10 @@ impl InstanceLoader {
         let from = InstanceOrigin::Branch(PLACEHOLDER.to_owned());
         let instance = self.fleet.instance(PLACEHOLDER, from);
         // Each branch reports an invalid namespace itself.
-        let Ok((overlay, parameters)) = self.fleet.selection(&instance) else {
+        let Ok(selection) = self.fleet.selection(&instance) else {
             return Ok(());
         };
-        self.renderer.select(overlay);
-        self.renderer.set_parameters(parameters);
-        let rendered = self.renderer.load(source, kinds)?;
+        let rendered = self.load_overlay(source, kinds, selection)?;
         desired.has_transient_error = rendered.has_transient_error;
         let objects = rendered.loaded.objects.iter().map(|it| &it.desired);
         let routes = objects.filter(|it| kinds.is_route(&it.key.kind));
@@ -185,18 +208,37 @@ impl InstanceLoader {
         (!changed.iter().any(is_shared)).then(|| BTreeSet::from_iter(changed))
     }
 
+    /// Loads an overlay with an idle loader.
+    fn load_overlay(
+        &self,
+        source: &dyn ManifestSource,
+        kinds: &Kinds,
+        (overlay, parameters): (Option<String>, Parameters),
+    ) -> Result<DesiredState, SourceError> {
+        let idle = self.renderers.lock().pop();
+        let mut renderer = idle.unwrap_or_else(|| Loader::new(Arc::new(SchemaOnly)));
+        renderer.select(overlay);
+        renderer.set_parameters(parameters);
+        let rendered = renderer.load(source, kinds);
+        self.renderers.lock().push(renderer);
+        rendered
+    }
+
     fn render(
-        &mut self,
+        &self,
         source: &dyn ManifestSource,
         kinds: &Kinds,
         (path, name): (&str, &str),
-        desired: &mut DesiredState,
-    ) -> Result<Entry, SourceError> {
+    ) -> Result<Rendering, SourceError> {
         let key = self.fleet.key_of(name);
-        let invalid = |errors: Vec<Fault>| Entry {
-            key: key.clone(),
-            object: Err(errors),
-            references: None,
+        let invalid = |errors: Vec<Fault>| Rendering {
+            entry: Entry {
+                key: key.clone(),
+                object: Err(errors),
+                references: None,
+            },
+            directories: BTreeSet::new(),
+            has_transient_error: false,
         };
         let refused = |code: Code, message: String, hint: &str| {
             invalid(vec![Fault::for_file(code, path, message, hint)])
@@ -206,16 +248,12 @@ impl InstanceLoader {
             Err(errors) => return Ok(invalid(errors)),
         };
         let instance = (self.fleet).instance(name, InstanceOrigin::File(path.to_owned()));
-        let (overlay, parameters) = match self.fleet.selection(&instance) {
+        let selection = match self.fleet.selection(&instance) {
             Ok(selection) => selection,
             Err(message) => return Ok(refused(Code::BadName, message, "use a shorter name")),
         };
         let mut content = format!("{}\n{path}\n", self.fleet.rendering_inputs());
-        self.renderer.select(overlay);
-        self.renderer.set_parameters(parameters);
-        let rendered = self.renderer.load(source, kinds)?;
-        self.directories.extend(rendered.directories);
-        desired.has_transient_error |= rendered.has_transient_error;
+        let rendered = self.load_overlay(source, kinds, selection)?;
         let loaded = rendered.loaded;
         describe(&loaded, &mut content);
         let instance = Instance {
@@ -243,15 +281,20 @@ impl InstanceLoader {
         if !is_complete || is_guarded(&loaded, kinds) {
             object.lifecycle.prune = PrunePolicy::Confirm;
         }
-        let has_commit = desired.revision.as_ref().is_some_and(|commit| {
+        let has_commit = rendered.revision.as_ref().is_some_and(|commit| {
             let mut specs = loaded.objects.iter().map(|it| it.desired.spec.text());
             content.contains(commit.as_str()) || specs.any(|it| it.contains(commit.as_str()))
         });
         let references = loaded.needed_paths().into_iter().map(str::to_owned);
-        Ok(Entry {
+        let entry = Entry {
             key: object.key.clone(),
             object: Ok(LoadedObject::generated(object)),
             references: (is_complete && !has_commit).then(|| references.collect()),
+        };
+        Ok(Rendering {
+            entry,
+            directories: rendered.directories,
+            has_transient_error: rendered.has_transient_error,
         })
     }
 }

@@ -148,6 +148,25 @@ fn a_commit_changes_only_the_instances_whose_objects_it_changes() {
 }
 
 #[test]
+fn a_commit_renders_only_the_instances_whose_inputs_it_changes() {
+    let mut repo = customers();
+    // Enough for two threads.
+    (0..18).for_each(|it| repo.write(&format!("customers/c{it}.yaml"), ""));
+    let first = contents(&mut repo);
+    assert_eq!((first.len(), repo.loader.instances_rendered()), (20, 20));
+    repo.write("README.md", "read me");
+    assert_eq!(contents(&mut repo), first);
+    assert_eq!(repo.loader.instances_rendered(), 20);
+    repo.write("customers/c7.yaml", "vars: {size: 2}");
+    let incremental = contents(&mut repo);
+    assert_eq!(repo.loader.instances_rendered(), 21);
+    // A new leader computes the same digests, so it assigns no new revision.
+    repo.loader.set_options(LoadOptions::default());
+    assert_eq!(contents(&mut repo), incremental);
+    assert_eq!(repo.loader.instances_rendered(), 20);
+}
+
+#[test]
 fn the_files_of_instances_are_not_manifests() {
     let mut repo = customers();
     let inside = fleet_file("").replace("customers/*", "kelson/customers/*");
