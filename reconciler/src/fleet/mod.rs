@@ -6,6 +6,7 @@
 //! forge instead, and posts what `comments.rs` derives. The decisions themselves are in
 //! `kelson_reconciler_core::fleet`.
 
+pub(crate) mod ancestry;
 pub(crate) mod assignment;
 pub(crate) mod branches;
 mod comments;

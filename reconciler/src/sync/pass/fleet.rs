@@ -11,6 +11,7 @@ use kelson_reconciler_core::fleet::Fleet;
 use kelson_reconciler_core::plan::Plan;
 
 use super::{Reconciler, rollback};
+use crate::fleet::ancestry::Ancestry;
 use crate::fleet::assignment::Assigner;
 use crate::fleet::branches::BranchList;
 use crate::fleet::rollout::Rollout;
@@ -24,6 +25,7 @@ const MAX_ASSIGNMENTS: usize = 2;
 /// The state of a source that is a fleet. It starts over when the declaration changes.
 pub(super) struct FleetState {
     fleet: Fleet,
+    ancestry: Ancestry,
     assigner: Assigner,
     assignments: Vec<Assignment>,
     rollout: Rollout,
@@ -54,6 +56,7 @@ impl Reconciler {
                 (self.selection, self.health.instances) = (None, None);
                 self.fleet = declared.map(|fleet| FleetState {
                     fleet,
+                    ancestry: Ancestry::default(),
                     assigner: Assigner::default(),
                     assignments: Vec::new(),
                     rollout: Rollout::default(),
@@ -107,13 +110,14 @@ impl Reconciler {
         // A commit that is not in the history of this one may disappear from the repository.
         let live = mirror.instances_of(source);
         let live = live.filter_map(|(_, it)| it.instance.revision.as_ref());
-        let mut lost: BTreeSet<Revision> = BTreeSet::from_iter(live).into_iter().cloned().collect();
-        let git = Arc::clone(&self.git);
-        let lost = blocking(move || {
-            lost.retain(|it| matches!(git.is_ancestor(it, &revision), Ok(false)));
-            lost
+        let live: BTreeSet<Revision> = BTreeSet::from_iter(live).into_iter().cloned().collect();
+        let (git, mut ancestry) = (Arc::clone(&self.git), std::mem::take(&mut state.ancestry));
+        let search = blocking(move || {
+            let lost = ancestry.lost(live, &revision, |old, new| git.is_ancestor(old, new).ok());
+            (ancestry, lost)
         });
-        let lost = lost.await?;
+        let (ancestry, lost) = search.await?;
+        state.ancestry = ancestry;
         let assigned = Arc::new(state.assigner.assign(&loaded, mirror, &lost, is_rollback));
         state.assignments.truncate(MAX_ASSIGNMENTS - 1);
         let assignment = Assignment {
