@@ -166,6 +166,61 @@ fn an_instance_sees_and_is_woken_by_no_other_instance() {
 }
 
 #[test]
+fn a_commit_to_one_instance_changes_the_view_of_no_other() {
+    let object =
+        |kind: &str, namespace: &str, name: &str, spec: serde_json::Value, source: &str| {
+            let key = ObjectKey::new(kind, namespace.parse().unwrap(), name);
+            ObservedObject::assumed(key, spec.into(), source)
+        };
+    let web = |namespace: &str, source: &str, instances: u32| {
+        let spec = serde_json::json!({"instances": instances});
+        object("Service", namespace, "web", spec, source)
+    };
+    let record = |name: &str, branch: &str| {
+        let record = SourceRecord {
+            name: name.to_owned(),
+            branch: branch.to_owned(),
+            ..SourceRecord::default()
+        };
+        Row {
+            kind: RowKind::Source,
+            key: name.to_owned(),
+            json: Some(serde_json::to_string(&record).unwrap()),
+        }
+    };
+    let (fleet, mut mirror) = ("Environment/shops", Mirror::default());
+    let sources = ["Environment/a", "Environment/b", "Environment/c"];
+    let records = Vec::from_iter(sources.iter().chain([&fleet]).map(|it| record(it, "main")));
+    mirror.apply_batch(batch(1, true, records), WallTime(1));
+    for (name, source) in ["a", "b", "c"].into_iter().zip(sources) {
+        let instance = serde_json::json!({"name": name, "from": {"file": name}});
+        let spec = serde_json::json!({"namespace": name, "instance": instance});
+        let declaration = object("Environment", "default", name, spec, fleet);
+        mirror.assume(vec![declaration, web(name, source, 1)]);
+    }
+    let affected = |before: &Mirror, after: &Mirror| {
+        let is_affected = |source: &&str| {
+            let [old, new] = [before, after].map(|it| it.clone().view_of(source));
+            !new.is_same_view(&old, source)
+        };
+        Vec::from_iter(sources.into_iter().filter(is_affected))
+    };
+
+    let before = mirror.clone();
+    mirror.assume(vec![web("a", "Environment/a", 2)]);
+    let records = vec![record(fleet, "next"), record("Environment/b", "next")];
+    mirror.apply_batch(batch(2, false, records), WallTime(2));
+    assert_eq!(
+        affected(&before, &mirror),
+        ["Environment/a", "Environment/b"]
+    );
+
+    let before = mirror.clone();
+    mirror.assume(vec![web("common", "dev", 1)]);
+    assert_eq!(affected(&before, &mirror), sources);
+}
+
+#[test]
 fn an_environment_inherits_routes_only_from_cluster_version_5_on() {
     let key = ObjectKey::new(
         declared::ENVIRONMENT,

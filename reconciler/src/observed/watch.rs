@@ -80,7 +80,10 @@ impl MirrorSubscription {
         let own = Arc::new(Notify::new());
         own.notify_one();
         let mut by_source = self.sleepers.by_source.lock();
-        by_source.retain(|_, it| it.strong_count() > 0);
+        // Sweeping only at each doubling keeps the start of a fleet linear.
+        if by_source.len().is_power_of_two() {
+            by_source.retain(|_, it| it.strong_count() > 0);
+        }
         by_source.insert(source.to_owned(), Arc::downgrade(&own));
         self.instance = Some((source.to_owned(), own, self.sleepers.common.subscribe()));
     }

@@ -176,8 +176,11 @@ impl Reconciler {
         let was_ready = self.is_ready();
         let before = std::mem::replace(&mut self.mirror, mirror);
         let changes = self.mirror.changes_since(&before);
+        // The changes are those of the whole cluster, most of which an instance does not see.
+        let is_affected = !(changes.is_none()
+            || self.is_idle && self.mirror.is_same_view(&before, &self.reporter.source));
         let needs_pass =
-            !changes.is_none() || changes.health && (self.awaits_health || self.has_failure_hook);
+            is_affected || changes.health && (self.awaits_health || self.has_failure_hook);
         self.is_dirty |= needs_pass;
         let worst = |mirror: &Mirror| self.health.health(&self.reporter.source, mirror);
         needs_pass || worst(&before) != worst(&self.mirror) || !was_ready && self.is_ready()

@@ -6,6 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use imbl::ordmap::DiffItem;
 use imbl::{OrdMap, OrdSet};
 use kelson_model::declared::{self, ENVIRONMENT, Instance, RESERVED_KINDS};
 use kelson_model::drift::DriftItem;
@@ -14,7 +15,7 @@ use kelson_model::overrides::{Order, Override};
 use kelson_model::source::SourceRecord;
 use kelson_model::spec::Spec;
 use kelson_reconciler_core::fleet::Fleet;
-use kelson_reconciler_core::observed::Observed;
+use kelson_reconciler_core::observed::{Observed, ObservedObject};
 
 use super::{Changes, Mirror};
 
@@ -87,6 +88,17 @@ fn remove_from<V: Ord + Clone>(sets: &mut OrdMap<String, OrdSet<V>>, key: &str, 
     }
 }
 
+/// Whether a change to an object affects no plan, unless that waits for it.
+fn differs_only_in_health(before: &ObservedObject, after: &ObservedObject) -> bool {
+    let with_health = ObservedObject {
+        health: after.health,
+        served_ports: after.served_ports.clone(),
+        good_generation: after.good_generation,
+        ..before.clone()
+    };
+    with_health == *after
+}
+
 impl Mirror {
     /// The declaration of a source that is an instance.
     pub(crate) fn instance(&self, source: &str) -> Option<&Arc<InstanceRow>> {
@@ -142,6 +154,31 @@ impl Mirror {
         self.instances.all_objects = Some(std::mem::replace(&mut self.objects, view.objects));
         self.sources = view.sources;
         self
+    }
+
+    /// Whether an instance that was in sync with the view `before` is still in sync with this one.
+    /// A commit changes the records of its fleet and of the fleet's source, and the rows of other
+    /// instances. It ignores these, and health.
+    pub(crate) fn is_same_view(&self, before: &Self, source: &str) -> bool {
+        let changes = self.changes_since(before);
+        // Whatever it keeps or overrides can depend on the progress of other sources.
+        let is_independent = |it: &SourceRecord| it.kept.is_empty() && it.overrides.is_empty();
+        let is_same_object = |item: DiffItem<'_, '_, ObjectKey, ObservedObject>| match item {
+            DiffItem::Update { old, new } => differs_only_in_health(old.1, new.1),
+            DiffItem::Add(..) | DiffItem::Remove(..) => false,
+        };
+        let is_same_source = |item: DiffItem<'_, '_, String, Arc<SourceRecord>>| match item {
+            DiffItem::Update { old, new } => {
+                self.instance(new.0).is_none() && old.1.overrides == new.1.overrides
+            }
+            DiffItem::Add(..) | DiffItem::Remove(..) => false,
+        };
+        self.instance(source).is_some()
+            && self.source(source).is_some_and(is_independent)
+            && !(changes.frameworks || changes.drift)
+            && self.terminating.keys().eq(before.terminating.keys())
+            && before.objects.diff(&self.objects).all(is_same_object)
+            && before.sources.diff(&self.sources).all(is_same_source)
     }
 
     pub(crate) fn take_wakeups(&mut self) -> Wakeups {
