@@ -291,6 +291,7 @@ pub fn explain_from_snapshot(
     }
     lines.extend(kelson_state::report::explain_node_conditions(state, object));
     lines.extend(kelson_state::policy::explain_unprotected(state, object));
+    lines.extend(state.explain_not_isolated(object));
     lines.extend(kelson_state::policy::explain_denied_client(state, object));
     let backups = kelson_state::report::explain_backups(state, &object.key);
     lines.extend(backups.filter(|_| object.workload.is_some()));

@@ -78,6 +78,7 @@ fn owners_of_task(
         .into_iter()
         .flat_map(|_| main_of(state, task).into_iter().chain([task]))
         .flat_map(|it| state.owners_in_group(object, (it.template(), it.template_id()), group))
+        .chain(address.and_then(|_| state.preview_owner(object)))
         .collect()
 }
 

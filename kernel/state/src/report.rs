@@ -350,6 +350,8 @@ pub fn object_status(state: &State, object: &Object) -> ObjectStatus {
         explain_pending_revocation(state, object),
         explain_backups(state, &object.key),
         autoscale::explain_condition(object),
+        // It must not pass for the cause of a wait or a failure.
+        (state.explain_not_isolated(object)).filter(|_| health == Health::Healthy),
     ];
     let (reason, message) =
         notes

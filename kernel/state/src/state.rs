@@ -39,6 +39,7 @@ mod node_conditions;
 mod overrides;
 mod owned;
 mod ownership;
+mod preview_isolation;
 mod priorities;
 mod probation;
 mod redaction;

@@ -208,6 +208,10 @@ fn a_declaration_that_cannot_work_is_rejected() {
         (format!("{FLEET}\ninstance: {{}}"), "instance"),
         (FLEET.replace('*', "all"), "has no *"),
         (format!("{branches}\nnamespace: $(each.name)"), "top-level"),
+        (
+            branches.replace('}', ", allowTo: [{cidr: 10.0.0.0/8, ports: [sql]}]}"),
+            "no port names",
+        ),
         (format!("{branches}\nafter: staging"), "not promoted"),
         (
             format!("{branches}\nsteps: [{{atOnce: 1}}]"),

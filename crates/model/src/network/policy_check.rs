@@ -24,7 +24,8 @@ pub type Listener = (Protocol, u16);
 pub enum Owner {
     /// In a Namespace.
     Namespace(Namespace),
-    /// In the template with this index, in a workload's newest generation.
+    /// In the template with this index, in a workload's newest generation. With the key of a
+    /// preview's Environment, the list that isolates that preview.
     Template(ObjectKey, u32),
     /// In a template that the newest generation has replaced or removed, by a number that the
     /// kernel derives from its generation and index.

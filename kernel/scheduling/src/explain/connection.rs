@@ -461,6 +461,7 @@ impl Trace<'_> {
             ),
         };
         self.passed.extend(explain_unprotected(state, object));
+        self.passed.extend(state.explain_not_isolated(object));
         if let Some(main) = object
             .newest_templates()
             .next()
@@ -477,6 +478,7 @@ impl Trace<'_> {
                 owners: state
                     .policy_owners(object, 0, main.content_id())
                     .into_iter()
+                    .chain(state.preview_owner(object))
                     .collect(),
                 ..on(server.task.as_ref().map_or(AgentId(0), |it| it.agent))
             });

@@ -10,6 +10,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use imbl::{OrdMap, OrdSet};
+use kelson_model::declared::ENVIRONMENT;
 use kelson_model::discovery::Change;
 use kelson_model::id::{AgentId, TaskId};
 use kelson_model::namespace::declared_namespace;
@@ -40,6 +41,14 @@ pub(super) struct PolicyIndex {
 
 fn lineage(task: &Identity) -> impl Iterator<Item = Namespace> + use<> {
     std::iter::successors(Some(task.workload.namespace.clone()), Namespace::parent)
+}
+
+/// The Environment of a preview's list.
+fn preview_key(owner: &Owner) -> Option<&ObjectKey> {
+    match owner {
+        Owner::Template(key, _) => Some(key).filter(|it| it.kind == ENVIRONMENT),
+        Owner::Namespace(_) | Owner::RemovedTemplate(..) => None,
+    }
 }
 
 fn tasks_under<'a, K: Ord + Clone>(
@@ -85,14 +94,44 @@ impl PolicyIndex {
                 .tasks
                 .get(id)
                 .filter(|it| !it.port_numbers().is_empty() || state.task_address(id).is_some());
-            let new = task
+            let mut new = task
                 .and_then(|it| identity_of(state, it))
                 .or_else(|| unmanaged_identity(state, id));
+            // A deleted preview stays isolated while its tasks stop.
+            if let Some((new, known)) = new.as_mut().zip(self.tasks.get(&id)) {
+                let is_deleted = |it: &&Owner| {
+                    preview_key(it).is_some_and(|key| !state.objects.contains_key(key))
+                };
+                new.owners
+                    .extend(known.owners.iter().filter(is_deleted).cloned());
+            }
             owners.extend(new.iter().flat_map(|it| it.owners.iter().cloned()));
             if self.tasks.get(&id).map(AsRef::as_ref) != new.as_ref() {
                 self.set(id, new);
                 has_changed = true;
             }
+        }
+        // The list of a preview changes without any of its tasks.
+        let has_new_addresses = old.is_none_or(|it| {
+            it.network_settings() != state.network_settings()
+                || !it.block_leases.ptr_eq(&state.block_leases)
+        });
+        let is_outdated = |key: &ObjectKey| {
+            let row = |it: &State| it.objects.get(key).map(Arc::as_ptr);
+            has_new_addresses || old.and_then(row) != row(state)
+        };
+        if has_new_addresses || old.is_some_and(|it| !it.objects.ptr_eq(&state.objects)) {
+            let first = ObjectKey::new(ENVIRONMENT, Namespace::lower_bound(), "");
+            let all = self
+                .policies
+                .range(Owner::Template(first, 0)..)
+                .map(|it| it.0);
+            let previews = all.take_while(|it| preview_key(it).is_some());
+            owners.extend(
+                previews
+                    .filter(|it| preview_key(it).is_some_and(is_outdated))
+                    .cloned(),
+            );
         }
         for owner in owners {
             if let Some((new, (known, _))) =

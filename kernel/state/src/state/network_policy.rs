@@ -6,6 +6,7 @@
 use std::sync::Arc;
 
 use kelson_model::capability::Capability;
+use kelson_model::declared::ENVIRONMENT;
 use kelson_model::object::Namespace;
 use kelson_model::placement::{Constraint, NODE_ATTRIBUTE};
 use kelson_model::policy::{Peer, Policy};
@@ -22,7 +23,7 @@ use crate::object::{Generation, Object};
 const GENERATION_STRIDE: u64 = 1000;
 
 impl State {
-    /// The lists of a Namespace or a template, if it has any.
+    /// The lists of a Namespace, a template or a preview, if it has any.
     pub fn policy_of(&self, owner: &Owner) -> Option<Policy> {
         match owner {
             Owner::Namespace(it) => self
@@ -30,6 +31,7 @@ impl State {
                 .network
                 .clone()
                 .filter(Policy::restricts),
+            Owner::Template(key, _) if key.kind == ENVIRONMENT => self.preview_policy(key),
             Owner::Template(key, index) => self
                 .objects
                 .get(key)?
@@ -210,6 +212,11 @@ impl State {
             } else if self.restricts_inbound(owners) {
                 rules.preferences.push(routed);
             }
+        } else if template.has_private_network() && self.preview_owner(object).is_some() {
+            let rules = &mut Arc::make_mut(&mut template).placement;
+            rules
+                .preferences
+                .push(Capability::TASK_NETWORK.constraint());
         }
         template
     }

@@ -11,15 +11,20 @@ use kelson_model::discovery::{HOST_ID, ScopedName};
 use kelson_model::id::{AgentId, TaskId};
 use kelson_model::node_health::ConditionKind;
 use kelson_model::object::{DesiredObject, Health, ObjectKey, RolloutState};
+use kelson_model::policy::Direction;
+use kelson_model::policy_check::{Directory, Flow, Verdict};
 use kelson_model::request::{DeclareGone, SetVirtualIpRange};
 use kelson_model::task::TaskState;
 use kelson_model::task_network::{Block, GROUP};
+use kelson_model::template::Protocol;
 use kelson_scheduler_api::Op;
 use kelson_state::command::{Command, RecordUnknownTasks};
 use kelson_state::endpoints::service_view;
+use kelson_state::policy::{identity_of, tasks_behind};
 use kelson_state::report::object_status;
 use serde_json::{Value, json};
 
+use crate::support::sources::{accept, declaring};
 use crate::support::world::{
     SOURCE, World, desired, install, launch, ns, service, service_in, spec, through_snapshot,
     volume_agent, with_ports, with_volume,
@@ -391,4 +396,68 @@ fn a_headless_workload_across_rootless_nodes_is_degraded() {
         [Health::Healthy, Health::Degraded]
     );
     assert_eq!(split.reason.as_deref(), Some("NoTunnel"));
+}
+
+#[test]
+fn a_preview_reaches_only_itself_the_outside_and_what_its_fleet_allows() {
+    let mut world = world();
+    let agent = attach(&mut world);
+    let fleet = json!({"overlay": "app", "each": {"branches": "*"}});
+    world.commit(vec![declaring("Environment", "pr", fleet)], Vec::new());
+    let declare = |world: &mut World, allow_to: Value| {
+        let spec = json!({
+            "overlay": "app", "namespace": "pr/a", "may": {"namespaces": ["pr/a"]},
+            "instance": {"name": "a", "from": {"branch": "a"}, "allowTo": allow_to},
+        });
+        accept(
+            world,
+            "Environment/pr",
+            vec![declaring("Environment", "pr-a", spec)],
+        );
+    };
+    declare(&mut world, json!([]));
+    let keys = ["web", "db", "process"].map(|it| service_in("pr/a", it));
+    let specs = [container(&[]), container(&[]), spec("a", 1)];
+    let objects = keys.iter().zip(specs).map(|(key, it)| desired(key, it));
+    accept(&mut world, "Environment/pr-a", objects.collect());
+    let [web, db, _] = keys.each_ref().map(|it| world.launch(it, 0, agent));
+    let (production, _) = start(&mut world, agent);
+
+    let reasons = keys.each_ref().map(|key| {
+        let found = world.state.explain_not_isolated(&world.object(key));
+        found.map(|it| it.reason).unwrap_or_default()
+    });
+    assert_eq!(reasons, ["", "", "NotIsolated"]);
+
+    let tasks = [web, db, production];
+    let [web, db, production] = tasks.map(|it| world.state.task_address(it).unwrap());
+    let may_leave = |world: &World, source: IpAddr, to: IpAddr| {
+        let state = &world.state;
+        let all = tasks.map(|it| identity_of(state, state.tasks.get(it).unwrap()).unwrap());
+        assert!(all.iter().all(|it| !it.is_protected));
+        let flow = Flow {
+            source,
+            source_node: None,
+            is_ingress: false,
+            destination: (to, 5432).into(),
+            tasks_behind: tasks_behind(state, to),
+            protocol: Protocol::Tcp,
+        };
+        let directory = Directory::new(&all);
+        let connection = directory.connection(flow);
+        let verdicts = connection.check(Direction::Outbound, |it| state.policy_of(it));
+        !verdicts.iter().any(Verdict::is_denial)
+    };
+    for (to, is_allowed) in [
+        (db, true),
+        (IpAddr::from([198, 51, 100, 1]), true),
+        (production, false),
+        (IpAddr::from([192, 168, 0, 1]), false),
+        (IpAddr::from([169, 254, 1, 1]), false),
+    ] {
+        assert_eq!(may_leave(&world, web, to), is_allowed, "{to}");
+    }
+    assert!(may_leave(&world, production, db));
+    declare(&mut world, json!([{"namespace": "default"}]));
+    assert!(may_leave(&world, web, production));
 }

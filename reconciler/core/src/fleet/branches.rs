@@ -168,6 +168,8 @@ pub fn select_branches(
             instance.shared_secrets.clone_from(&fleet.enclosing);
         }
         (instance.shared_secrets).take_if(|it| users.secrets.contains_key(&*it));
+        // A revocation also reaches the instances that get no new commit.
+        instance.allow_to.clone_from(&fleet.each.allow_to);
         selection.instances.push(instance);
     }
     selection
@@ -291,6 +293,15 @@ mod tests {
             assert_eq!(names(&select(Some(listing), &[(&live, true)])), ["a"]);
         }
         assert_eq!(select(None, &[(&live, false)]).instances[0], live);
+    }
+
+    #[test]
+    fn a_suspended_instance_loses_the_destinations_that_its_fleet_no_longer_allows() {
+        let live = Instance {
+            allow_to: serde_json::from_value(json!([{"namespace": "staging"}])).unwrap(),
+            ..instance("a")
+        };
+        assert_eq!(select(None, &[(&live, true)]).instances, [instance("a")]);
     }
 
     #[test]

@@ -131,6 +131,7 @@ impl Fleet {
             hosts: Vec::new(),
             idle_after: self.each.files.is_none().then_some(idle_after),
             restore_from: self.each.restore_from.clone(),
+            allow_to: self.each.allow_to.clone(),
         }
     }
 

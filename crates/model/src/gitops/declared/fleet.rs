@@ -10,6 +10,7 @@ use serde::{Deserialize, Serialize};
 use super::{ENVIRONMENT, SourceSpec, Tenancy};
 use crate::id::{Digest, Revision};
 use crate::object::{Health, Namespace, ObjectKey};
+use crate::policy::AllowRule;
 use crate::quantity::Millis;
 use crate::reason::HoldReason;
 use crate::source::{Fault, Held, SourceRecord};
@@ -39,6 +40,8 @@ pub struct Each {
     pub idle_after: Option<Millis>,
     /// The backups with which a branch's volumes start.
     pub restore_from: Option<RestoreFrom>,
+    /// What a branch may connect to besides its namespace and addresses outside the cluster.
+    pub allow_to: Vec<AllowRule>,
 }
 
 impl Each {
@@ -124,6 +127,9 @@ pub struct Instance {
     /// For a branch: the backups with which its volumes start.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub restore_from: Option<RestoreFrom>,
+    /// For a branch: its fleet's [`Each::allow_to`].
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub allow_to: Vec<AllowRule>,
 }
 
 impl Instance {

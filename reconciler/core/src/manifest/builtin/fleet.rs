@@ -2,16 +2,26 @@
 
 use kelson_model::declared::{EACH_COMMIT, EACH_NAME, Each, SourceSpec};
 use kelson_model::object::Namespace;
+use kelson_model::policy::Policy;
 use serde_json::{Value, json};
 
 use crate::fleet::Pattern;
 use crate::manifest::overlay::{labels_schema, vars_schema};
+use crate::manifest::schema::template::policy_lists;
 
 /// The JSON Schemas of the fields, by name.
 pub(super) fn fleet_fields() -> Value {
     let text = |about: &str| json!({"description": about, "type": "string", "minLength": 1, "maxLength": 1024});
     let duration =
         |about: &str| json!({"description": about, "type": "string", "format": "duration"});
+    let lists = policy_lists();
+    let allow_to = lists
+        .pointer("/properties/allowTo")
+        .and_then(Value::as_object);
+    let mut allow_to = allow_to.cloned().unwrap_or_default();
+    let about = "For previews: the destinations that they may connect to, besides their own \
+        namespace and addresses outside the cluster.";
+    allow_to.insert("description".to_owned(), json!(about));
     json!({
         "each": {
             "description": "Makes it a fleet, with one instance of the overlay per file, branch or pull request.",
@@ -34,6 +44,7 @@ pub(super) fn fleet_fields() -> Value {
                 },
                 "expireAfter": duration("For previews: deletes an instance this long after its last commit. Default: never."),
                 "idleAfter": duration("For previews: scales a Service behind a Route to zero after this long without a request. Default: 15m."),
+                "allowTo": allow_to,
                 "restoreFrom": {
                     "description": "For previews: fills new volumes from the newest backups of other objects. A preview's code can read all of that data.",
                     "type": "object", "additionalProperties": false, "required": ["namespace", "objects"],
@@ -130,7 +141,12 @@ fn each_errors(each: &Each, spec: &SourceSpec) -> Vec<Violation> {
         ("expireAfter", each.expire_after.is_some()),
         ("idleAfter", each.idle_after.is_some()),
         ("restoreFrom", each.restore_from.is_some()),
+        ("allowTo", !each.allow_to.is_empty()),
     ];
+    for (at, message) in Policy::problems(&json!({"network": {"allowTo": each.allow_to}})) {
+        let at = at.replacen("/network", "/each", 1);
+        errors.push(violation(&at, &message, "see docs/networking/policy.md"));
+    }
     for (field, is_set) in branch_fields {
         if is_set && each.files.is_some() {
             let message = format!("each.{field} applies only to branches and pull requests");
