@@ -1,9 +1,9 @@
 //! Pins image tags to digests, and finds the objects that wait for a signature or a download.
 //!
 //! *Guarantees*: pins live only in the kernel's generations, so they survive restarts and leader
-//! changes. A workload's tag is looked up only if no retained generation has the same `run`. An
-//! update costs what has changed, plus the objects that still wait; if a hook has an image, it also
-//! scans all pins.
+//! changes. A workload's tag is looked up only if no retained generation has the same `run`, or if
+//! its source follows tags. Otherwise, an update costs what has changed, plus the objects that
+//! still wait; if a hook has an image, it also scans all pins.
 
 mod hooks;
 mod signatures;
@@ -56,6 +56,11 @@ pub trait Downloads {
     fn is_arriving(&self) -> bool {
         false
     }
+
+    /// Whether a tag that has moved is deployed, as in a preview.
+    fn follows_tags(&self) -> bool {
+        false
+    }
 }
 
 /// The pinned objects, kept from one plan to the next.
@@ -85,9 +90,13 @@ impl Pinning {
         kinds: &Kinds,
         downloads: &mut dyn Downloads,
     ) -> Option<(LoadedCommit, Vec<Fault>)> {
-        let dirty = self.collect_dirty(&loaded.objects, observed, kinds);
+        let mut dirty = self.collect_dirty(&loaded.objects, observed, kinds);
         if self.relevant.is_empty() {
             return None;
+        }
+        let follows_tags = downloads.follows_tags();
+        if follows_tags {
+            dirty.clone_from(&self.relevant);
         }
         let (mut delayed, mut faults) = (BTreeMap::new(), Vec::new());
         let renamed = LazyCell::new(|| renamed_back(observed, loaded));
@@ -105,7 +114,14 @@ impl Pinning {
         for mut object in workloads {
             let live = live_of(&object);
             let (pins, result) = pin(&mut object, live, kinds, |object, query, known| {
-                known.map_or_else(|| downloads.digest(object, query), Ok)
+                match known {
+                    // It keeps its image while the registry does not answer.
+                    Some(known) if follows_tags => {
+                        Ok(downloads.digest(object, query).unwrap_or(known))
+                    }
+                    Some(known) => Ok(known),
+                    None => downloads.digest(object, query),
+                }
             });
             self.pins.insert(object.desired.key.clone(), pins);
             results.push((object, live, result));
@@ -117,20 +133,33 @@ impl Pinning {
         for mut hook in hooks {
             let (key, live) = (hook.desired.key.clone(), live_of(&hook));
             // A failure hook is always due, and should not depend on the registry.
-            let is_current = hook.desired.lifecycle.hook == Some(Hook::OnFailure)
+            let is_on_failure = hook.desired.lifecycle.hook == Some(Hook::OnFailure);
+            let follows = follows_tags && !is_on_failure;
+            let is_current = is_on_failure
                 || !release.resolves_tags
                     && (were_current.contains(&key) || !live.is_some_and(hook_stamp::is_due));
             let (_, result) = pin(&mut hook, live, kinds, |hook, query, known| {
-                let own = known.filter(|_| is_current);
+                let current = known.filter(|_| is_current);
+                let own = current.clone().filter(|_| !follows || is_partial);
                 release.digest((&key.namespace, query.image.as_str()), own, || {
-                    downloads.digest(hook, query)
+                    let fallback = current.filter(|_| follows);
+                    downloads
+                        .digest(hook, query)
+                        .or_else(|it| fallback.ok_or(it))
                 })
             });
             self.current_hooks.extend(is_current.then(|| key.clone()));
             self.open.insert(key);
             results.push((hook, live, result));
         }
-        for (object, live, result) in results {
+        for (mut object, live, result) in results {
+            if follows_tags {
+                // A new image must count as a new release, which ends the rollback of a failed one.
+                let (written, pinned) =
+                    (object.desired.written.take(), object.desired.spec.digest());
+                object.desired.written =
+                    written.map(|it| Digest::of(format!("{it}{pinned}").as_bytes()));
+            }
             let key = &object.desired.key;
             let rules = signatures::key_rules(&key.namespace, loaded, observed);
             let result = result

@@ -10,7 +10,8 @@ use kelson_model::object::Origin;
 use kelson_model::source::Fault;
 use kelson_model::time::WallTime;
 use kelson_reconciler_core::fleet::{
-    Branch, Fleet, SELECTED_BY, pull_request_branch, pull_request_number, select_branches,
+    Branch, Candidate, Fleet, SELECTED_BY, pull_request_branch, pull_request_number,
+    select_branches,
 };
 use kelson_reconciler_core::manifest::LoadedObject;
 use kelson_reconciler_core::review::PreviewComments;
@@ -161,12 +162,15 @@ impl BranchList {
         Ok(std::mem::replace(&mut self.listed, listed) != self.listed)
     }
 
+    /// The request of an instance, if the last listing has selected it.
+    fn candidate(&self, instance: &Instance) -> Option<&Candidate> {
+        let number = pull_request_number(instance.branch()?)?;
+        self.forge.listed.as_ref()?.as_ref().ok()?.get(&number)
+    }
+
     /// The label that selects the request of an instance or, if none does now, the last one.
     fn selected_by(&self, fleet: &Fleet, instance: &Instance, mirror: &Mirror) -> Option<String> {
-        let number = pull_request_number(instance.branch()?)?;
-        let listed = self.forge.listed.as_ref();
-        let candidate = listed.and_then(|it| it.as_ref().ok()?.get(&number));
-        let label = candidate.map(|it| it.selected_by.as_str());
+        let label = self.candidate(instance).map(|it| it.selected_by.as_str());
         label
             .or(recorded_label(fleet, instance, mirror))
             .map(str::to_owned)
@@ -228,6 +232,9 @@ impl BranchList {
             let hosts = desired.branch_hosts.iter();
             instance.hosts = Vec::from_iter(hosts.map(|it| it.replace(EACH_NAME, &instance.name)));
             instance.shared_secrets.take_if(|it| !tenancy.covers(it));
+            if let Some(is_fork) = self.candidate(instance).map(|it| it.is_fork) {
+                instance.follows_tags = !is_fork;
+            }
             let earlier = selection.staying.get(&instance.name);
             let earlier = earlier.map(|it| fleet.with_namespace(it));
             let object = earlier

@@ -27,6 +27,8 @@ use crate::source::{GitSource, ManifestSource as _};
 const LOOKUPS_PER_REGISTRY: usize = 8;
 /// Shorter than the time after which agents and the kernel collect unused content.
 const REFRESH: Duration = Duration::from_secs(300);
+/// How often a preview looks up its tags. CI usually pushes an image minutes after its commit.
+const FOLLOW_INTERVAL: Duration = Duration::from_mins(1);
 
 /// A tag to resolve or, with rules, a digest to verify.
 type Lookup = (Revision, Namespace, ImageQuery, Vec<KeyRule>);
@@ -45,6 +47,8 @@ pub(crate) struct Images {
     wanted: BTreeMap<Revision, Wanted>,
     /// Whether the source is moving here from another cluster.
     is_arriving: bool,
+    /// Whether the revision is the newest of a preview that follows its tags.
+    follows_tags: bool,
 }
 
 #[derive(Default)]
@@ -64,6 +68,7 @@ impl Images {
             prefetches: BTreeMap::new(),
             wanted: BTreeMap::new(),
             is_arriving: false,
+            follows_tags: false,
         }
     }
 
@@ -78,6 +83,9 @@ impl Images {
             return desired;
         };
         self.is_arriving = (record.ownership.as_ref()).is_some_and(|it| it.arrival.is_some());
+        let instance = mirror.instance(&record.name).map(|it| &it.instance);
+        self.follows_tags = record.overrides.is_empty()
+            && instance.is_some_and(|it| it.follows_tags && it.revision.as_ref() == Some(revision));
         let current = [record.applied.as_ref(), record.observed.as_ref()];
         self.wanted.retain(|it, _| current.contains(&Some(it)));
         let mut pinned = self.update(revision, &desired, mirror);
@@ -154,7 +162,8 @@ impl Images {
                 secrets.clone(),
                 Arc::clone(limit),
             );
-            let job = Job::start(&self.changed, None, move |_| {
+            let refresh = (self.follows_tags && key.3.is_empty()).then_some(FOLLOW_INTERVAL);
+            let job = Job::start(&self.changed, refresh, move |_| {
                 let (port, (_, namespace, query, rules), secrets, limit) = inputs.clone();
                 async move {
                     let _turn = limit.acquire().await;
@@ -276,6 +285,10 @@ impl Downloads for JobResolver<'_> {
 
     fn is_arriving(&self) -> bool {
         self.images.is_arriving
+    }
+
+    fn follows_tags(&self) -> bool {
+        self.images.follows_tags
     }
 }
 

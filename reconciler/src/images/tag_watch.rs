@@ -114,12 +114,18 @@ impl TagWatch {
     fn update_uses(&mut self, source: &str, mirror: &Mirror) {
         let before = std::mem::replace(&mut self.seen, mirror.objects().clone());
         let mut has_changed = false;
+        // Such a preview looks up its tags itself, and a move is no drift.
+        let follows_tags = mirror
+            .instance(source)
+            .is_some_and(|it| it.instance.follows_tags);
         for change in before.diff(&self.seen) {
             let (DiffItem::Add(key, _)
             | DiffItem::Remove(key, _)
             | DiffItem::Update { new: (key, _), .. }) = change;
             let is_watched = |live: &&ObservedObject| {
-                is_owned_by(live, source) && live.spec.text().contains(IMAGE_DIGEST)
+                !follows_tags
+                    && is_owned_by(live, source)
+                    && live.spec.text().contains(IMAGE_DIGEST)
             };
             let old = self.uses.remove(key);
             if let Some(live) = self.seen.get(key).filter(is_watched) {

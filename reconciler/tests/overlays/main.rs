@@ -7,6 +7,7 @@ mod directories;
 mod fleets;
 mod foreign;
 mod hostile;
+mod pinning;
 mod policies;
 mod rendering;
 mod selecting;

@@ -132,6 +132,8 @@ impl Fleet {
             idle_after: self.each.files.is_none().then_some(idle_after),
             restore_from: self.each.restore_from.clone(),
             allow_to: self.each.allow_to.clone(),
+            // For a pull request, only the forge can tell that it is not from a fork.
+            follows_tags: self.each.branches.is_some(),
         }
     }
 

@@ -55,6 +55,8 @@ impl OpenPullRequest {
 pub struct Candidate {
     /// The commit that may be deployed. Without one, an instance keeps its own.
     pub approved: Option<Revision>,
+    /// Whether it is from a fork.
+    pub is_fork: bool,
     /// For a fork: its newest commit, which may not be approved.
     pub fork_head: Option<Revision>,
     /// The value for [`SELECTED_BY`].
@@ -113,6 +115,7 @@ impl PullRequestSelector {
             if request.matches(label) {
                 let candidate = Candidate {
                     approved,
+                    is_fork: request.is_fork,
                     fork_head: request.head.filter(|_| request.is_fork),
                     selected_by: label.unwrap_or_default().to_owned(),
                 };
@@ -122,6 +125,7 @@ impl PullRequestSelector {
             {
                 let candidate = Candidate {
                     approved,
+                    is_fork: request.is_fork,
                     fork_head: None,
                     selected_by: own.clone(),
                 };

@@ -130,6 +130,10 @@ pub struct Instance {
     /// For a branch: its fleet's [`Each::allow_to`].
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub allow_to: Vec<AllowRule>,
+    /// Whether it runs what its image tags name now. A fork does not, because its tag may get the
+    /// build of a commit that is not approved.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub follows_tags: bool,
 }
 
 impl Instance {
