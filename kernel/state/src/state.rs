@@ -41,6 +41,7 @@ mod node_conditions;
 mod overrides;
 mod owned;
 mod ownership;
+mod preview_isolation;
 mod priorities;
 mod probation;
 mod redaction;
