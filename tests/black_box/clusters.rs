@@ -4,7 +4,7 @@ use kelson_testkit::processes::Signal;
 use kelson_testkit::{Cli, Dev, Look, TestRepo};
 
 use crate::cluster::{DEADLINE, http_get, text};
-use crate::images::manifest;
+use crate::images::{fails, manifest};
 use crate::volume_setup::{create_secret, shell};
 
 /// A Service that appends a line to its volume at each start, and prints the file.
@@ -122,6 +122,23 @@ fn a_release_is_promoted_from_another_cluster_and_waits_while_that_is_unknown() 
     assert_eq!(services(&eu), [("eu".to_owned(), one.clone())]);
     assert_eq!(services(&us), [("us".to_owned(), one.clone())]);
     eu.cli().ok(&["wait", "--revision", &one]).unwrap();
+    for line in [
+        "suspend --env prod-eu --reason test",
+        "suspend Environment/prod-eu --reason test",
+        "suspend web --env prod-eu --reason test",
+        "resume --env prod-eu",
+        "rollback --env prod-eu --reason test",
+        "pin HEAD --env prod-eu --reason test",
+        "unpin --env prod-eu",
+        "promote prod-eu",
+        "confirm HEAD --env prod-eu",
+        "wait --env prod-eu --timeout 30s",
+        "wait Environment/prod-eu --timeout 30s",
+    ] {
+        fails(&us, &Vec::from_iter(line.split(' ')), 5, "--context eu");
+    }
+    let typo = ["resume", "--env", "prod-uss"];
+    fails(&us, &typo, 5, "did you mean prod-us?");
 
     let home = tempfile::tempdir().unwrap();
     let with_contexts = |arguments: &[&str]| {

@@ -44,6 +44,11 @@ pub(crate) async fn run(arguments: &Confirm, context: &Context) -> Result<Exit> 
         }
         None => String::new(),
     };
+    // A takeover and the end of forwarding are confirmed where the Environment does not run.
+    let mut unheld = sources.iter().filter(|it| it.held.is_none());
+    if let Some(named) = unheld.find(|it| it.name == source) {
+        super::source::check_local(named)?;
+    }
     sources.retain(|it| {
         let is_at_revision = it
             .observed

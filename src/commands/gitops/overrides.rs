@@ -22,7 +22,10 @@ use kelson_model::view::ObjectView;
 use kelson_reconciler::source::open_repository;
 
 use super::history;
-use super::source::{SourceFlag, object_scope, print_result, source_objects, widest_status};
+use super::source::{
+    SourceFlag, check_local, object_scope, print_result, source_objects, warn_of_remote_instances,
+    widest_status,
+};
 use crate::commands::inspect::status::short_revision;
 use crate::commands::manifests::local::resolve_revision;
 use crate::commands::options::lists::source_statuses;
@@ -308,7 +311,11 @@ pub(crate) async fn suspend(arguments: &Suspend, context: &Context) -> Result<Ex
     );
     // A suspension is urgent, so it does not depend on the caveats.
     let status = status_of(&client, &source, &set.order, context).await;
-    let consequence = with_caveats(status.ok().flatten().as_ref(), &consequence);
+    let status = status.ok().flatten();
+    if let Some(status) = &status {
+        warn_of_remote_instances(status, &client, context).await;
+    }
+    let consequence = with_caveats(status.as_ref(), &consequence);
     submit(&client, context, set, &consequence).await
 }
 
@@ -318,6 +325,11 @@ pub(crate) async fn resume(arguments: &Resume, context: &Context) -> Result<Exit
     let status = status_of(&client, &source, &order, context).await?;
     let mut overrides = status.iter().flat_map(|it| &it.overrides);
     let seen = overrides.find(|it| it.order == order).map(|it| it.at);
+    match (&status, seen) {
+        (Some(status), Some(_)) => warn_of_remote_instances(status, &client, context).await,
+        (Some(status), None) => check_local(status)?,
+        (None, _) => {}
+    }
     if let Some(parent) = status.as_ref().and_then(|it| it.suspended_with.as_ref())
         && seen.is_none()
     {
@@ -346,6 +358,7 @@ pub(super) fn pin_notice(source: &str, terms: &OverrideFlags) -> String {
 pub(crate) async fn pin(arguments: &Pin, context: &Context) -> Result<Exit> {
     let client = context.client().await?;
     let (source, limit) = arguments.which.find(&client, context).await?;
+    warn_of_remote_instances(&source, &client, context).await;
     let source = source.name;
     let typed = &arguments.revision;
     let rows = history::read(&client, limit.as_ref(), Some(&source), usize::MAX, |_| true).await?;
@@ -383,8 +396,10 @@ pub(crate) async fn unpin(arguments: &Unpin, context: &Context) -> Result<Exit> 
         Order::Suspend(_) | Order::Promote(_) | Order::Approve(_) => None,
     });
     let Some((revision, pin)) = pin else {
+        check_local(&source)?;
         return Err(Failure::new(Exit::Refused, format!("{} is not pinned", source.name)).into());
     };
+    warn_of_remote_instances(&source, &client, context).await;
     let what = format!("{} is pinned to", source.name);
     check_revision(arguments.revision.as_deref(), revision, &what)?;
     let set = SetOverride {
@@ -407,6 +422,8 @@ pub(crate) async fn promote(arguments: &Promote, context: &Context) -> Result<Ex
     let from = match (&arguments.git, declared::source_key(&source.name)) {
         (Some(_), _) => source.clone(),
         (None, key) => {
+            check_local(&source)?;
+            warn_of_remote_instances(&source, &client, context).await;
             named(preceding_environment(&client, key, &source.name).await?)
                 .find(&client, context)
                 .await?

@@ -20,7 +20,7 @@ use serde_json::{Value, json};
 use tokio::time::Instant;
 
 use super::overrides::{OverrideFlags, new_override, pin_notice};
-use super::source::SourceFlag;
+use super::source::{SourceFlag, check_local, warn_of_remote_instances};
 use crate::commands::options::lists::{scope, source_statuses};
 use crate::context::Context;
 use crate::exit::{Exit, Failure};
@@ -51,6 +51,8 @@ pub(crate) struct Rollback {
 pub(crate) async fn run(arguments: &Rollback, context: &Context) -> Result<Exit> {
     let client = context.client().await?;
     let (source, limit) = arguments.which.find(&client, context).await?;
+    check_local(&source)?;
+    warn_of_remote_instances(&source, &client, context).await;
     let (source, mut query) = (source.name, scope(limit.as_ref()));
     query.push(("source", &source));
     let preview: WithWarnings<RollbackTarget> =

@@ -11,6 +11,7 @@ use kelson_model::code::Code;
 use kelson_model::declared::{self, RESERVED_KINDS, SOURCE, SourceSpec};
 use kelson_model::object::{DesiredObject, Lifecycle, Namespace, ObjectKey, Origin, is_valid_name};
 use kelson_model::overrides::{Order, Override};
+use kelson_model::ownership::other_cluster_denial;
 use kelson_model::quantity::Millis;
 use kelson_model::report::{ObjectStatus, SourceStatus, StatusReport};
 use kelson_model::request::{DeclareSource, RemoveObject, Request};
@@ -18,7 +19,7 @@ use kelson_model::spec::Spec;
 use kelson_model::text::pluralize;
 use kelson_model::view::List;
 use kelson_reconciler::{SourceNameError, resolve_source_in};
-use kelson_reconciler_core::manifest::{Kinds, declaration_errors};
+use kelson_reconciler_core::manifest::{Kinds, declaration_errors, nearest};
 use serde_json::{Map, Value, json};
 
 use crate::commands::inspect::status::{health_tint, short_revision, sync_tint};
@@ -27,6 +28,9 @@ use crate::context::Context;
 use crate::exit::{Exit, Failure};
 use crate::files::read_text;
 use crate::output::{Cell, Palette, Table, eprint_line, from_yaml, print, sanitize};
+
+/// Maximum number of sources that a hint lists.
+const MAX_LISTED: usize = 20;
 
 /// The arguments of `source`.
 #[derive(Debug, Args)]
@@ -141,6 +145,47 @@ impl SourceFlag {
             .pop()
             .map(|it| (it, limit))
             .ok_or_else(|| Failure::usage("no sources are configured"))
+    }
+}
+
+/// The failure of a command for an Environment that `cluster` deploys.
+pub(crate) fn other_cluster_failure(source: &str, cluster: &str) -> Failure {
+    let (message, hint) = other_cluster_denial(source, cluster);
+    Failure::new(Exit::Refused, message).with_hint(hint)
+}
+
+fn deploying_cluster(source: &SourceStatus) -> Option<&str> {
+    source.cluster.as_ref()?.deployed_by.as_deref()
+}
+
+/// Fails if another cluster deploys the source.
+pub(crate) fn check_local(source: &SourceStatus) -> Result<(), Failure> {
+    match deploying_cluster(source) {
+        Some(cluster) => Err(other_cluster_failure(&source.name, cluster)),
+        None => Ok(()),
+    }
+}
+
+/// Warns that an override of a fleet does not reach its instances in other clusters.
+pub(super) async fn warn_of_remote_instances(
+    source: &SourceStatus,
+    client: &Client,
+    context: &Context,
+) {
+    if !source.is_fleet {
+        return;
+    }
+    let Ok((report, _)) = widest_status(client, context).await else {
+        return;
+    };
+    let fleet = &source.name;
+    let instances = report.sources.iter();
+    let instances = instances.filter(|it| it.instance.iter().any(|it| it.fleet == *fleet));
+    for cluster in BTreeSet::from_iter(instances.filter_map(deploying_cluster)) {
+        eprint_line(&sanitize(&format!(
+            "warning: {fleet} also has instances in the cluster \"{cluster}\"; repeat the command \
+             there, for example with `--context {cluster}`"
+        )));
     }
 }
 
@@ -261,21 +306,44 @@ pub(crate) fn source_names(report: &StatusReport) -> Result<BTreeSet<String>> {
         .collect())
 }
 
+fn last_segment(name: &str) -> &str {
+    name.rsplit('/').next().unwrap_or(name)
+}
+
+/// A fleet can have thousands of instances.
+fn list_names(names: &[String]) -> String {
+    match names.split_at_checked(MAX_LISTED) {
+        Some((listed, rest)) if !rest.is_empty() => format!(
+            "{} and {} more, which `kelson source` lists",
+            listed.join(", "),
+            rest.len()
+        ),
+        Some(_) | None => names.join(", "),
+    }
+}
+
 impl From<SourceNameError> for Failure {
     fn from(error: SourceNameError) -> Self {
         let message = error.to_string();
         match error {
-            SourceNameError::Unknown { known, .. } => {
+            SourceNameError::Unknown { name, known } => {
+                let names = known.iter().map(|it| last_segment(it));
+                let meant = name.and_then(|it| nearest(last_segment(&it), names));
+                let meant = meant.map(|it| format!("did you mean {}? ", it.word));
                 let hint = match known.is_empty() {
                     true => "add one with `kelson source add NAME URL`".to_owned(),
-                    false => format!("available sources: {}", known.join(", ")),
+                    false => format!(
+                        "{}available sources: {}",
+                        meant.unwrap_or_default(),
+                        list_names(&known)
+                    ),
                 };
                 Self::new(Exit::Refused, message)
                     .with_code(Code::NoSuchSource)
                     .with_hint(hint)
             }
             SourceNameError::Ambiguous(names) => {
-                Self::usage(message).with_hint(format!("name one of {}", names.join(", ")))
+                Self::usage(message).with_hint(format!("name one of {}", list_names(&names)))
             }
         }
     }
@@ -297,6 +365,11 @@ pub(crate) async fn source_objects(
     report
         .objects
         .retain(|it| it.source.as_ref() == Some(&name));
+    // The Routes of an Environment that has moved are still here.
+    let source = report.sources.iter().find(|it| it.name == name);
+    if let Some(source) = source.filter(|_| report.objects.is_empty()) {
+        check_local(source)?;
+    }
     keys(&report)
 }
 

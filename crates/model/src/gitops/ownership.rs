@@ -217,6 +217,17 @@ pub struct ClusterStatus {
     pub role: ClusterRole,
     /// Where it runs, or what it waits for. Empty if it runs here as declared.
     pub message: String,
+    /// The other cluster that runs it or, while none is known to, the other one that it names.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub deployed_by: Option<String>,
+}
+
+/// The message and the hint that refuse a command for an Environment of another cluster.
+pub fn other_cluster_denial(source: &str, cluster: &str) -> (String, String) {
+    (
+        format!("{source} is deployed by the cluster \"{cluster}\", not by this one"),
+        format!("run the command against that cluster, for example with `--context {cluster}`"),
+    )
 }
 
 /// One cluster of GET /v1/clusters.

@@ -67,6 +67,7 @@ pub(super) fn source_status(
             name: state.declared_cluster(&record.name),
             role: it.role,
             message: it.observation.message.clone(),
+            deployed_by: state.deploying_cluster(&record.name),
         }),
     }
 }

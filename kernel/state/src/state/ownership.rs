@@ -45,6 +45,14 @@ impl State {
         self.sources.get(source)?.ownership.as_deref()
     }
 
+    /// The other cluster that runs an Environment or, while none is known to, that it names.
+    pub(crate) fn deploying_cluster(&self, source: &str) -> Option<String> {
+        let record = self.sources.get(source).filter(|it| it.is_remote())?;
+        let named = self.declared_cluster(source);
+        let named = named.filter(|it| Some(it.as_str()) != self.own_cluster());
+        record.remote().map(|it| it.cluster.clone()).or(named)
+    }
+
     /// The objects that a source owns.
     pub fn objects_of_source<'a>(&'a self, source: &'a str) -> impl Iterator<Item = &'a Object> {
         let all = self.objects.values().map(|it| &**it);

@@ -16,7 +16,9 @@ use tokio::time::Instant;
 
 use super::fleets::Fleets;
 use super::verdict::{Verdict, WaitCondition, Wanted, evaluate};
-use crate::commands::gitops::source::{is_declared_in, resolve_deploying, source_names};
+use crate::commands::gitops::source::{
+    check_local, is_declared_in, resolve_deploying, source_names,
+};
 use crate::exit::Exit;
 
 /// The criteria that select the relevant sources.
@@ -47,6 +49,7 @@ impl SourceSelector<'_> {
             selected.extend(report.source.clone());
         }
         let named = selected.first().filter(|_| self.named.is_some());
+        self.refuse_remote(report, named, condition)?;
         if let Some(named) = named {
             let instances = report.sources.iter();
             let instances =
@@ -139,6 +142,56 @@ impl SourceSelector<'_> {
             Some(_) => Ok(verdict),
             None => evaluate(report, condition),
         }
+    }
+
+    /// Fails if the wait names an Environment that another cluster deploys, unless it may be about
+    /// to move here.
+    fn refuse_remote(
+        &self,
+        report: &StatusReport,
+        named: Option<&SourceStatus>,
+        condition: &WaitCondition<'_>,
+    ) -> Result<()> {
+        let is_awaited = |source: &&SourceStatus| match named {
+            Some(named) => named.name == source.name && condition.what != Wanted::Gone,
+            None => {
+                condition.target.is_some()
+                    && condition.what == Wanted::Healthy
+                    && declared::source_key(&source.name).is_some_and(|it| condition.covers(&it))
+            }
+        };
+        for source in report.sources.iter().filter(is_awaited) {
+            let cluster = source.cluster.as_ref();
+            if cluster.is_some_and(|it| it.deployed_by == it.name)
+                && !self.may_be_redeclared(source, report, condition)
+            {
+                check_local(source)?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Whether the source that declares an Environment has yet to apply the wanted revision.
+    fn may_be_redeclared(
+        &self,
+        source: &SourceStatus,
+        report: &StatusReport,
+        condition: &WaitCondition<'_>,
+    ) -> bool {
+        let declarer = declared::source_key(&source.name).and_then(|key| {
+            let object = report.objects.iter().find(|it| {
+                it.kind == key.kind && it.name == key.name && it.namespace == key.namespace.as_str()
+            })?;
+            let name = object.source.as_ref()?;
+            report.sources.iter().find(|it| it.name == *name)
+        });
+        declarer.is_some_and(|it| {
+            let has_revision = it
+                .applied
+                .as_deref()
+                .is_some_and(condition.includes_revision);
+            !has_revision && (!self.is_implied || self.is_local(it))
+        })
     }
 
     /// The revision that an instance is expected to have: the one from its fleet or, for a branch,

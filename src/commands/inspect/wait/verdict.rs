@@ -65,7 +65,7 @@ pub(super) struct WaitCondition<'a> {
 }
 
 impl WaitCondition<'_> {
-    fn covers(&self, key: &ObjectKey) -> bool {
+    pub(super) fn covers(&self, key: &ObjectKey) -> bool {
         self.namespace
             .as_ref()
             .is_none_or(|it| key.namespace == *it)

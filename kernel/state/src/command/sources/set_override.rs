@@ -6,6 +6,7 @@ use kelson_model::feature::Feature;
 use kelson_model::history::{Happening, Outcome};
 use kelson_model::id::Revision;
 use kelson_model::overrides::{Automatic, Order, Override, SetOverride};
+use kelson_model::ownership::other_cluster_denial;
 use kelson_model::principal::Principal;
 use kelson_model::request::Refusal;
 use kelson_model::source::SourceRecord;
@@ -53,6 +54,15 @@ pub(crate) fn apply(
         .iter()
         .position(|it| order.replaces(&it.order));
     let before = before.map(|place| record.overrides.remove(place));
+    // An override from before a move can still be lifted, because it would block the move back.
+    let is_leftover = command.lifts && before.is_some();
+    if !is_leftover
+        && command.automatic.is_none()
+        && let Some(cluster) = state.deploying_cluster(source)
+    {
+        let (message, hint) = other_cluster_denial(source, &cluster);
+        return Err(refused(message, &hint));
+    }
     let by_team = command.by_team && state.has(Feature::TeamOperators);
     let binds = |it: &&Override| {
         it.binds_team() && !compat::team_may_change(state.cluster_version, &it.order)

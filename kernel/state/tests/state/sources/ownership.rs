@@ -112,6 +112,26 @@ fn a_confirmed_takeover_stops_the_old_owner_when_it_returns_and_keeps_its_data()
 }
 
 #[test]
+fn an_override_is_refused_with_the_name_of_the_cluster_that_deploys_the_environment() {
+    let (mut eu, mut us) = eu_and_us();
+    accept(&mut eu.world, PROD, vec![web("one")]);
+    converse(&mut eu, &mut us);
+    let revision = eu.world.applied(PROD).unwrap();
+    let suspend = SetOverride::new(PROD, Order::Suspend(None));
+    let resume = SetOverride {
+        lifts: true,
+        ..suspend.clone()
+    };
+    let pin = SetOverride::new(PROD, Order::Pin(revision.clone()));
+    let promote = SetOverride::new(PROD, Order::Promote(revision));
+    for set in [suspend.clone(), resume, pin, promote] {
+        let refusal = us.world.refused(Command::SetOverride(set));
+        assert!(refusal.hint.contains("--context eu"), "{refusal:?}");
+    }
+    eu.world.done(Command::SetOverride(suspend));
+}
+
+#[test]
 fn only_time_that_the_other_cluster_reports_completes_a_soak() {
     let (mut eu, mut us) = eu_and_us();
     let next = "Environment/next";
