@@ -131,6 +131,7 @@ fn a_release_is_promoted_from_another_cluster_and_waits_while_that_is_unknown() 
         "pin HEAD --env prod-eu --reason test",
         "unpin --env prod-eu",
         "promote prod-eu",
+        "plan --env prod-eu",
         "confirm HEAD --env prod-eu",
         "wait --env prod-eu --timeout 30s",
         "wait Environment/prod-eu --timeout 30s",
@@ -139,6 +140,14 @@ fn a_release_is_promoted_from_another_cluster_and_waits_while_that_is_unknown() 
     }
     let typo = ["resume", "--env", "prod-uss"];
     fails(&us, &typo, 5, "did you mean prod-us?");
+    us.cli().ok(&["plan", "--exit-code"]).unwrap();
+    let spec = "overlay: app, namespace: qa, cluster: eu";
+    declare(&repo, "Environment", "qa", spec);
+    for (dev, is_deployed) in [(&eu, true), (&us, false)] {
+        let plan = dev.cli().ok(&["plan"]).unwrap();
+        assert_eq!(plan.contains("+ Service qa/web"), is_deployed, "{plan}");
+    }
+    repo.remove("kelson/qa.yaml").unwrap();
 
     let home = tempfile::tempdir().unwrap();
     let with_contexts = |arguments: &[&str]| {

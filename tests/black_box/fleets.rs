@@ -135,6 +135,8 @@ fn an_instance_with_data_is_deleted_only_after_confirmation() {
     dev.settle(&repo.commit("a shop").unwrap()).unwrap();
     wait(&dev, "shops");
     repo.remove("shops/a.yaml").unwrap();
+    let plan = dev.cli().ok(&["plan"]).unwrap();
+    assert!(plan.contains("shops-a"), "{plan}");
     let empty = repo.commit("no shop").unwrap();
     until(&dev, &["status"], |it| it.contains("has lost its file"));
     assert_eq!(
@@ -166,6 +168,10 @@ fn preview_a_branch(repo: &TestRepo, dev: &Dev, fetch: impl Fn()) {
         dev.cli().run(&arguments).unwrap()
     };
     assert_eq!(wait_for(&commit).code, Some(0));
+    let clone = repo.path().display().to_string();
+    let plan = ["plan", "--repo", &clone, "--ref", "main"];
+    let plan = dev.cli().ok(&plan).unwrap();
+    assert!(!plan.contains("pr/login"), "{plan}");
     assert!(
         dev.cli()
             .ok(&["volumes", "-A"])

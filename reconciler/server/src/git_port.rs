@@ -114,7 +114,13 @@ impl GitPort for MemberRepositories {
             let run = self.dry_run(&call, repository.location(&commit)).await;
             let draft = run.draft(&call, None).await?;
             let planning = Arc::clone(&run);
-            let related = call.compute(move || (planning.planner().related_sources(&draft), draft));
+            let cluster = call.kernel.state().own_cluster().map(str::to_owned);
+            let related = call.compute(move || {
+                let related = planning
+                    .planner()
+                    .related_sources(&draft, cluster.as_deref());
+                (related, draft)
+            });
             let (related, draft) = related.await?;
             let (mut report, mut texts) = run.complete(&call, draft).await?;
             for (source, location) in related.into_iter().filter(|_| !is_alone) {

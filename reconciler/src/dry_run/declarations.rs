@@ -5,7 +5,7 @@
 use std::collections::BTreeSet;
 
 use kelson_model::code::Code;
-use kelson_model::declared::{self, declares_source};
+use kelson_model::declared::{self, InstanceOrigin, declares_source};
 use kelson_model::object::{DesiredObject, Namespace, ObjectKey};
 use kelson_model::source::{Fault, SourceRecord};
 use kelson_reconciler_core::manifest::LoadedCommit;
@@ -72,21 +72,30 @@ fn warning(message: String, hint: &str) -> Fault {
 }
 
 impl Planner<'_> {
-    /// The other sources that get the planned commit, each with the location of its manifests. They
-    /// include the Environments that the commit declares.
-    pub fn related_sources(&self, draft: &Draft) -> Vec<(String, ManifestLocation)> {
+    /// The other sources that get the planned commit in this cluster, whose name is `cluster`, each
+    /// with the location of its manifests. They include the Environments that the commit declares.
+    pub fn related_sources(
+        &self,
+        draft: &Draft,
+        cluster: Option<&str>,
+    ) -> Vec<(String, ManifestLocation)> {
         let own = &draft.record;
         let existing = self.live.sources().filter(|it| {
             // A namespace's plan cannot read the declarations of other sources.
             let is_visible = |scope: &NamespaceScope| scope.hidden_declaration(&it.name).is_none();
             it.name != own.name && self.shares_commits(own, it) && self.scope.is_none_or(is_visible)
         });
+        let existing = existing.filter(|it| self.deploys(it, draft));
         let mut names = BTreeSet::from_iter(existing.map(|it| it.name.clone()));
         let rows = self.rows_after(&own.name, &draft.desired.loaded);
         let repository = rows.repository(&own.name);
         let added = declarations(&draft.desired.loaded).map(|it| declared::source_name(&it.key));
         let is_new = |it: &String| self.live.source(it).is_none() && self.scope.is_none();
-        names.extend(added.filter(|it| is_new(it) && rows.repository(it) == repository));
+        let added = added.filter(|it| is_new(it) && rows.repository(it) == repository);
+        names.extend(added.filter(|name| {
+            let spec = rows.declaration(name);
+            spec.own_cluster().is_none_or(|it| Some(it) == cluster)
+        }));
         // The plan of a fleet lists all of its instances that change.
         let mut names = Vec::from_iter(names);
         names.sort_by_key(|it| self.live.instance(it).is_some());
@@ -97,6 +106,17 @@ impl Planner<'_> {
             (name, location)
         });
         located.collect()
+    }
+
+    /// Whether this cluster would deploy the planned files for a source of their repository. A
+    /// preview follows its own branch, and the fleet's plan deletes an instance that has no file.
+    fn deploys(&self, record: &SourceRecord, draft: &Draft) -> bool {
+        let instance = self.live.instance(&record.name);
+        !record.is_remote()
+            && instance.is_none_or(|it| match &it.instance.from {
+                InstanceOrigin::Branch(_) => false,
+                InstanceOrigin::File(path) => draft.files.read_at(path).is_ok(),
+            })
     }
 
     /// The full name of the source that `requested` means in a namespace, which may be an
@@ -118,6 +138,11 @@ impl Planner<'_> {
 
     /// The declaration of an existing source in these files, or `None` if it is declared elsewhere.
     pub(super) fn existing_declaration(&self, record: &SourceRecord) -> Option<PlannedDeclaration> {
+        // No commit declares a preview.
+        let instance = self.live.instance(&record.name);
+        if instance.is_some_and(|it| it.instance.branch().is_some()) {
+            return None;
+        }
         let key = declared::source_key(&record.name)?;
         let owner = self.live.objects().get(&key)?.source.as_deref()?;
         let declarer = self.live.source(owner)?;
@@ -197,7 +222,8 @@ impl Planner<'_> {
     ) -> Vec<Fault> {
         let (name, mut warnings) = (record.name.as_str(), Vec::new());
         let then = self.rows_after(name, &desired.loaded);
-        let others = self.live.sources().filter(|it| it.name != name);
+        let others = self.live.sources();
+        let others = others.filter(|it| it.name != name && !it.is_remote());
         warnings.extend(others.filter_map(|it| self.immediate_effect(it, record, &then)));
         if let Some(PlannedDeclaration { declarer, rows, .. }) = declared {
             warnings.extend(self.immediate_effect(record, declarer, rows));

@@ -90,6 +90,16 @@ impl Draft {
         self.plan.all_steps().any(|it| it.object.kind == NAMESPACE)
     }
 
+    /// The cluster that deploys the planned source, unless that is this one, whose name is `own`.
+    pub fn other_cluster(&self, own: Option<&str>) -> Option<String> {
+        let record = &self.record;
+        let is_new = own.is_some() && self.mirror.source(&record.name).is_none();
+        let spec = self.mirror.declaration(&record.name);
+        let named = spec.own_cluster().filter(|it| Some(*it) != own);
+        let cluster = record.remote().map(|it| it.cluster.as_str()).or(named)?;
+        (is_new || record.is_remote()).then(|| cluster.to_owned())
+    }
+
     /// The component of a Framework, which the kernel needs in order to run it in the preview.
     pub fn component(&self, object: &DesiredObject) -> Option<Artifact> {
         if object.key.kind != FRAMEWORK {
@@ -266,14 +276,17 @@ fn select_source(
 ) -> Result<SourceRecord, SourceNameError> {
     let names = mirror.sources().map(|record| record.name.as_str());
     let overlay = &location.overlay;
+    let is_remote = |name: &str| mirror.source(name).is_some_and(SourceRecord::is_remote);
     let name = match (requested, overlay) {
         (Some(requested), _) => resolve_source(Some(requested), names)?,
-        (None, Some(_)) => resolve_source(
-            None,
-            names.filter(|it| {
+        (None, Some(_)) => {
+            let matching = names.filter(|it| {
                 mirror.instance(it).is_none() && mirror.declaration(it).overlay == *overlay
-            }),
-        )?,
+            });
+            let (remote, local): (Vec<&str>, Vec<&str>) = matching.partition(|it| is_remote(it));
+            let candidates = if local.is_empty() { remote } else { local };
+            resolve_source(None, candidates.into_iter())?
+        }
         (None, None) => {
             let here = open_repository(&location.repo, None).ok();
             let is_here = |name: &str| {
@@ -283,6 +296,7 @@ fn select_source(
                     .is_some_and(|(git, it)| git.commit(it).is_ok())
             };
             let is_overlay = |name: &str| mirror.declaration(name).overlay.is_some();
+            let names = names.filter(|it| mirror.instance(it).is_none() && !is_remote(it));
             let (known, others): (Vec<&str>, Vec<&str>) = names.partition(|it| is_here(it));
             let order = |it: &&str| (is_overlay(it), declared::source_key(it));
             match known.into_iter().min_by_key(order) {
@@ -324,7 +338,7 @@ fn with_claims(
             let mut namespaces = removed.iter().map(|key| key.namespace.as_str());
             namespaces.any(|namespace| namespace == row.namespace)
         });
-        it.name != record.name && is_here && tracks_branch && may_claim
+        it.name != record.name && !it.is_remote() && is_here && tracks_branch && may_claim
     };
     let claims_of = |name: &str| {
         let mut theirs = location.clone();

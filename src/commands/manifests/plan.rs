@@ -11,6 +11,7 @@ use kelson_api_client::{Client, ClientError, WatchBatch};
 use kelson_model::code::Code;
 use kelson_model::id::Index;
 use kelson_model::object::Namespace;
+use kelson_model::ownership::{ClusterReport, REPORT_PATH};
 use kelson_model::preview::{PlanRequest, Preview, Step};
 use kelson_model::time::WallTime;
 use kelson_model::view::{List, NamespaceView};
@@ -25,6 +26,7 @@ use serde_json::value::RawValue;
 
 use super::local::{ManifestFlags, open_checker};
 use super::validate::render_warning;
+use crate::commands::gitops::source::other_cluster_failure;
 use crate::commands::options::agent::{agent_label, agent_names};
 use crate::context::Context;
 use crate::exit::{Exit, Failure};
@@ -90,6 +92,13 @@ pub(crate) async fn run(arguments: &Plan, context: &Context) -> Result<Exit> {
         images: None,
     };
     let draft = draft(&planner, None, options, &client).await?;
+    let cluster = match scope {
+        Some(_) => None,
+        None => cluster_name(&client).await,
+    };
+    if let Some(other) = draft.other_cluster(cluster.as_deref()) {
+        return Err(other_cluster_failure(&draft.record.name, &other).into());
+    }
     if let Some(error) = &draft.history_error {
         let error = sanitize(&error.to_string());
         eprint_line(&format!(
@@ -102,7 +111,7 @@ pub(crate) async fn run(arguments: &Plan, context: &Context) -> Result<Exit> {
     }
     let is_alone =
         options.source.is_some() || options.is_saved || planner.location.overlay.is_some();
-    let related = (!is_alone).then(|| planner.related_sources(&draft));
+    let related = (!is_alone).then(|| planner.related_sources(&draft, cluster.as_deref()));
     let upgrade_changes = draft.upgrade_changes(&live, cluster_version);
     let (mut report, mut texts) = complete(&planner, draft, &client, context).await?;
     report.warnings.extend(upgrade_changes);
@@ -133,6 +142,12 @@ pub(crate) async fn run(arguments: &Plan, context: &Context) -> Result<Exit> {
     } else {
         Exit::Success
     })
+}
+
+/// The name by which Environments select the cluster. An earlier release reports none.
+async fn cluster_name(client: &Client) -> Option<String> {
+    let report: ClusterReport = client.get_as(REPORT_PATH, &[]).await.ok()?;
+    report.name
 }
 
 async fn plan_related(
