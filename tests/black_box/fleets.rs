@@ -98,6 +98,8 @@ fn a_release_stops_at_a_failed_canary_and_a_fix_reaches_every_instance() {
     until(&dev, &["why", "Environment/shops"], |it| {
         it.contains("shops-a has failed")
     });
+    let arguments = ["wait", "--env", "shops-b", "--timeout", "30s"];
+    crate::images::fails(&dev, &arguments, 1, "`maxFailed` is 0");
     assert_eq!(applied(&dev), [&*bad, &*first, &*first]);
 
     write_app(&repo, BASE, "two");

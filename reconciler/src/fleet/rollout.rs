@@ -130,13 +130,16 @@ impl Rollout {
             };
             plan.report.push(ReportLine {
                 object: step.object.clone(),
-                why: SkipReason::WaitsForOthers,
+                why: match result.stopped.contains(step.object.name.as_str()) {
+                    true => SkipReason::StepStopped,
+                    false => SkipReason::WaitsForOthers,
+                },
                 message: format!("{message}{unknown}"),
             });
             plan.later.push(step);
         }
         plan.report.sort();
-        plan.is_stuck |= result.is_stopped;
+        plan.is_stuck |= !result.stopped.is_empty();
         result.wake
     }
 

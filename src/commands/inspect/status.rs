@@ -455,7 +455,13 @@ fn render_waiting(source: &SourceStatus, palette: Palette) -> String {
     let mut all = source
         .kept
         .iter()
-        .filter(|it| it.reason == KeptReason::WaitsForOthers && !is_error(&it.message));
+        .filter(|it| {
+            matches!(
+                it.reason,
+                KeptReason::WaitsForOthers | KeptReason::StepStopped
+            )
+        })
+        .filter(|it| !is_error(&it.message));
     let mut text = String::new();
     for kept in all.by_ref().take(MAX_ERRORS_SHOWN) {
         let object = palette.paint(Tint::Warn, &sanitize(&kept.object.to_string()));

@@ -156,6 +156,8 @@ words! {
         BeyondRights,
         /// Another source owns it, and this one declared it before it was pinned.
         WantedBeforePin,
+        /// An instance whose fleet has stopped the release, until a commit or a user continues it.
+        StepStopped,
     }
 }
 
@@ -202,6 +204,7 @@ impl KeptReason {
                 | Self::FrameworkHeld
                 | Self::WaitsForOthers
                 | Self::WaitsWithOthers
+                | Self::StepStopped
         )
     }
 }

@@ -49,8 +49,8 @@ pub struct Schedule<'a> {
     pub waiting: BTreeMap<&'a str, String>,
     /// When a soak that delays any of them ends.
     pub wake: Option<WallTime>,
-    /// Whether the release cannot continue without a commit or a user's action.
-    pub is_stopped: bool,
+    /// Those of them that cannot continue without a commit or a user's action.
+    pub stopped: BTreeSet<&'a str>,
 }
 
 /// Schedules a release. The messages have no counts, so that they change rarely.
@@ -85,7 +85,9 @@ pub fn schedule<'a>(steps: &[FleetStep], members: &[Member<'a>], now: WallTime) 
                 let own_stop = stop.as_ref().filter(|_| !has_failed);
                 let message = match (blocker.as_ref().or(own_stop), limit) {
                     (Some(blocker), _) => {
-                        result.is_stopped |= blocker.is_final;
+                        result
+                            .stopped
+                            .extend(blocker.is_final.then_some(member.name));
                         result.wake = result.wake.into_iter().chain(blocker.until).min();
                         blocker.message.clone()
                     }
@@ -196,7 +198,7 @@ mod tests {
         }
         let soaking = schedule(&steps(), &members(&[Healthy(WallTime(1500)), OLD]), NOW);
         assert_eq!(soaking.wake, Some(WallTime(1500)));
-        assert!(!soaking.is_stopped);
+        assert!(soaking.stopped.is_empty());
         assert!(waiting(&[Healthy(NOW), OLD, OLD]).is_empty());
     }
 
@@ -211,7 +213,9 @@ mod tests {
     #[test]
     fn more_failures_than_max_failed_stop_the_release_but_not_a_fix() {
         let stopped = schedule(&steps(), &members(&[Failed, OLD]), NOW);
-        assert!(stopped.is_stopped && stopped.waiting["a"].contains("canary has failed"));
+        assert!(
+            stopped.stopped.contains("a") && stopped.waiting["a"].contains("canary has failed")
+        );
         let fixed = Standing::Outdated {
             since: 1,
             has_failed: true,

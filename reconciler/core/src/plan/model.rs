@@ -191,6 +191,8 @@ pub enum SkipReason {
     Transferring,
     /// No manifest declares it, but its source no longer has permission to delete it.
     BeyondRights,
+    /// Its step is in [`Plan::later`], and the `steps` of its fleet have stopped the release.
+    StepStopped,
 }
 
 impl SkipReason {
@@ -211,6 +213,7 @@ impl SkipReason {
             Self::Suspended => KeptReason::Suspended,
             Self::Transferring => KeptReason::Transferring,
             Self::BeyondRights => KeptReason::BeyondRights,
+            Self::StepStopped => KeptReason::StepStopped,
         }
     }
 }

@@ -7,13 +7,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use kelson_model::declared::source_key;
+use kelson_model::object::Health;
 use kelson_model::ownership::ClusterRole;
 use kelson_model::reason::KeptReason;
 use kelson_model::report::{InstanceStatus, SourceStatus, StatusReport};
-use kelson_model::source::Fault;
+use kelson_model::source::{Fault, Kept};
 
 use super::sources::{SourceSelector, pinned_revision};
-use super::verdict::{Verdict, WaitCondition};
+use super::verdict::{Verdict, WaitCondition, Wanted};
 use crate::commands::inspect::status::short_revision;
 
 /// How long a fleet may take to create an instance after its repository has changed.
@@ -57,6 +58,14 @@ impl Fleet {
         is_behind || waited < fetch.saturating_add(CREATION_TIME)
     }
 
+    /// An instance that the wanted revision does not reach, because its release has stopped.
+    fn stopped(&self, condition: &WaitCondition<'_>) -> Option<&Kept> {
+        let counts = condition.what != Wanted::Gone
+            && self.has_wanted(self.status.observed.as_deref(), condition);
+        let mut kept = self.status.kept.iter();
+        kept.find(|it| counts && it.reason == KeptReason::StepStopped)
+    }
+
     /// Why an instance has not been assigned the wanted revision's content yet, if so.
     fn delay(
         &self,
@@ -76,7 +85,18 @@ impl Fleet {
         // A revision with errors is not applied if its valid files change nothing.
         let is_read = is_applied || is_seen && fleet.errors.iter().any(Fault::is_blocking);
         let key = source_key(name)?;
-        match fleet.kept.iter().find(|it| it.object == key) {
+        let kept = fleet.kept.iter().find(|it| it.object == key);
+        // The list may be truncated.
+        let is_affected = kept.map_or(fleet.waiting_more > 0, |it| {
+            matches!(
+                it.reason,
+                KeptReason::StepStopped | KeptReason::WaitsWithOthers
+            )
+        });
+        if let Some(stopped) = self.stopped(condition).filter(|_| is_affected) {
+            return Some(Verdict::Failed(format!("{name} {}", stopped.message)));
+        }
+        match kept {
             Some(kept) if is_read && kept.reason == KeptReason::BadFile => {
                 Some(Verdict::Failed(kept.message.clone()))
             }
@@ -120,6 +140,35 @@ impl Fleets {
         let growing = self.0.iter().filter(|it| it.1.may_grow(condition, waited));
         let mut keys = growing.filter_map(|it| source_key(it.0));
         keys.any(|it| name.starts_with(&format!("{}-", it.name)))
+    }
+
+    /// Why the release of an awaited fleet has stopped, if so. `named` is the selected source.
+    pub(super) fn stop_reason(
+        &self,
+        named: Option<&str>,
+        report: &StatusReport,
+        condition: &WaitCondition<'_>,
+    ) -> Option<String> {
+        self.0.iter().find_map(|(name, fleet)| {
+            let is_awaited = match named {
+                Some(named) => named == name.as_str() && condition.target.is_none(),
+                None => source_key(name).is_some_and(|it| condition.covers(&it)),
+            };
+            let stopped = fleet.stopped(condition).filter(|_| is_awaited)?;
+            let instances = report.sources.iter();
+            let instances = instances.filter(|it| it.instance.iter().any(|it| it.fleet == *name));
+            let instances = BTreeSet::from_iter(instances.map(|it| it.name.as_str()));
+            let failed = report.objects.iter().find(|it| {
+                let source = it.source.as_deref();
+                it.health == Health::Degraded && source.is_some_and(|it| instances.contains(it))
+            });
+            let cause = failed.map(|it| {
+                let why = it.message.as_deref().unwrap_or("it is Degraded");
+                format!("; {} {}/{}: {why}", it.kind, it.namespace, it.name)
+            });
+            let (instance, cause) = (&stopped.object.name, cause.unwrap_or_default());
+            Some(format!("{instance} {}{cause}", stopped.message))
+        })
     }
 
     /// Why the instance of a file cannot have the wanted revision yet, if so.

@@ -64,6 +64,7 @@ impl SourceSelector<'_> {
             let ignored = fleets.ignored(report, condition, has_previews);
             (report.objects).retain(|it| it.source.as_ref().is_none_or(|it| !ignored.contains(it)));
         }
+        let stop = fleets.stop_reason(named.map(|it| it.name.as_str()), report, condition);
         // The source that declares a fleet would stay pending while an instance has failed.
         selected.sort_by_cached_key(|it| {
             let unapplied = (it.is_fleet && condition.target.is_none())
@@ -137,6 +138,9 @@ impl SourceSelector<'_> {
             if verdict != Verdict::Satisfied {
                 break;
             }
+        }
+        if let (Verdict::Pending(_), Some(why)) = (&verdict, stop) {
+            verdict = Verdict::Failed(why);
         }
         match report.source {
             Some(_) => Ok(verdict),

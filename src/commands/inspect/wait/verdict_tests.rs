@@ -624,3 +624,38 @@ fn an_unknown_instance_is_awaited_only_while_its_fleet_may_create_it() {
     assert!(is_awaited(json!({"fetchSeconds": 30}), Some("a"), 11));
     assert!(!is_awaited(json!({"fetchSeconds": 30}), Some("a"), 41));
 }
+
+#[test]
+fn a_release_that_its_steps_have_stopped_fails_the_wait_for_that_revision() {
+    let fails = |reason: &str, named: Option<&str>, wanted: &str| {
+        let object = json!({"kind": "Environment", "namespace": "default", "name": "shops-b"});
+        let kept = json!([{"object": object, "reason": reason, "message": "shops-a has failed"}]);
+        let fleet = json!({"name": "Environment/shops", "isFleet": true, "kept": kept});
+        let instance = json!({"fleet": "Environment/shops", "revision": OLD});
+        let instance = json!({"name": "Environment/shops-b", "applied": OLD, "instance": instance});
+        let sources = [fleet, instance].map(|it| report(it, json!({})).source.unwrap());
+        let mut report = report(json!({}), json!({"health": "Degraded"}));
+        report.sources = sources.to_vec();
+        let sources = SourceSelector {
+            named,
+            namespace: kelson_model::object::Namespace::default_namespace(),
+            repository: None,
+            is_implied: false,
+            started: tokio::time::Instant::now(),
+        };
+        let question = WaitCondition {
+            target: None,
+            what: Wanted::Healthy,
+            revision: Some(wanted),
+            namespace: None,
+            includes_revision: &|other| other == wanted,
+        };
+        let verdict = sources.evaluate(&mut report, &question).unwrap();
+        matches!(verdict, Verdict::Failed(why) if why.contains("shops-a has failed"))
+    };
+    for named in [None, Some("shops"), Some("shops-b")] {
+        assert!(fails("StepStopped", named, NEW), "{named:?}");
+        assert!(!fails("StepStopped", named, NEWER), "{named:?}");
+        assert!(!fails("WaitsForOthers", named, NEW), "{named:?}");
+    }
+}
