@@ -234,6 +234,26 @@ fn a_commit_with_a_key_and_an_unsigned_image_waits_for_the_signature() {
 }
 
 #[test]
+fn a_tag_that_is_edited_beside_its_old_digest_is_an_error_unless_it_names_that_digest() {
+    let (registry, Cluster { repo, dev }) = (Scripted::start(), Cluster::empty());
+    let old = Digest::of(b"1.4.0").to_string();
+    registry.push("1.4.1", &old);
+    registry.push("1.5.0", SIGNED);
+    write_staging(&repo, &registry.image(), IDLE, &format!("digest: {old}"));
+    repo.commit("staging").unwrap();
+    has_image(&dev, &format!("shop:1.4.0@{old}"));
+
+    repo.edit(OVERLAY, "1.4.0", "1.5.0").unwrap();
+    fails(&dev, &["plan"], 1, "still that of 1.4.0");
+    repo.commit("a new tag").unwrap();
+    shows(&dev, "status -A", "still that of 1.4.0");
+
+    repo.edit(OVERLAY, "1.5.0", "1.4.1").unwrap();
+    repo.commit("another tag of the same image").unwrap();
+    has_image(&dev, &format!("shop:1.4.1@{old}"));
+}
+
+#[test]
 fn the_development_repository_gets_the_commit_in_its_working_tree() {
     let (registry, cluster) = (Scripted::start(), Cluster::empty());
     registry.push("1.5.0", SIGNED);

@@ -7,6 +7,7 @@
 
 mod hooks;
 mod signatures;
+mod stale_digests;
 
 use std::cell::LazyCell;
 use std::collections::{BTreeMap, BTreeSet};
@@ -134,6 +135,7 @@ impl Pinning {
             let key = &object.desired.key;
             let rules = signatures::key_rules(&key.namespace, loaded, observed);
             let result = result
+                .and_then(|()| stale_digests::check(&object, live, kinds, downloads))
                 .and_then(|()| signatures::verify(&object, live, &rules, kinds, downloads))
                 .and_then(|()| prefetch(&object, live, kinds, downloads));
             let is_settled = |it: &ObservedObject| {
@@ -355,7 +357,7 @@ fn needs(kind: &str, spec: &Spec, kinds: &Kinds) -> Vec<(String, Value)> {
 }
 
 fn download_error(object: &LoadedObject, pointer: &str, delay: &Delay) -> Fault {
-    let hint = "the object stays as it is; the download is retried without a new commit";
+    let hint = "the object stays as it is; a failed download is retried without a new commit";
     diagnostic_at(
         object,
         &format!("/spec{pointer}"),
