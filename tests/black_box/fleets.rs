@@ -171,7 +171,7 @@ fn preview_a_branch(repo: &TestRepo, dev: &Dev, fetch: impl Fn()) {
     };
     assert_eq!(wait_for(&commit).code, Some(0));
     let clone = repo.path().display().to_string();
-    let plan = ["plan", "--repo", &clone, "--ref", "main"];
+    let plan = ["plan", &clone, "--ref", "main"];
     let plan = dev.cli().ok(&plan).unwrap();
     assert!(!plan.contains("pr/login"), "{plan}");
     assert!(
