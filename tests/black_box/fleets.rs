@@ -98,6 +98,8 @@ fn a_release_stops_at_a_failed_canary_and_a_fix_reaches_every_instance() {
     until(&dev, &["why", "Environment/shops"], |it| {
         it.contains("shops-a has failed")
     });
+    let arguments = ["wait", "--env", "shops-b", "--timeout", "30s"];
+    crate::images::fails(&dev, &arguments, 1, "`maxFailed` is 0");
     assert_eq!(applied(&dev), [&*bad, &*first, &*first]);
 
     write_app(&repo, BASE, "two");
@@ -135,6 +137,8 @@ fn an_instance_with_data_is_deleted_only_after_confirmation() {
     dev.settle(&repo.commit("a shop").unwrap()).unwrap();
     wait(&dev, "shops");
     repo.remove("shops/a.yaml").unwrap();
+    let plan = dev.cli().ok(&["plan"]).unwrap();
+    assert!(plan.contains("shops-a"), "{plan}");
     let empty = repo.commit("no shop").unwrap();
     until(&dev, &["status"], |it| it.contains("has lost its file"));
     assert_eq!(
@@ -166,6 +170,10 @@ fn preview_a_branch(repo: &TestRepo, dev: &Dev, fetch: impl Fn()) {
         dev.cli().run(&arguments).unwrap()
     };
     assert_eq!(wait_for(&commit).code, Some(0));
+    let clone = repo.path().display().to_string();
+    let plan = ["plan", &clone, "--ref", "main"];
+    let plan = dev.cli().ok(&plan).unwrap();
+    assert!(!plan.contains("pr/login"), "{plan}");
     assert!(
         dev.cli()
             .ok(&["volumes", "-A"])
