@@ -129,11 +129,12 @@ pub(crate) async fn submit(
             "a client name must be 1 to 64 bytes",
         ));
     }
-    if let Some(refusal) = kernel.signature_refusal(who, &submission.request).await {
-        return Ok(Answer::Refused(refusal));
-    }
+    let signature_check = match kernel.verify_edit(who, &submission.request).await {
+        Ok(passed) => passed,
+        Err(refusal) => return Ok(Answer::Refused(refusal)),
+    };
     let reply = kernel
-        .submit_with(who, submission, on_denial)
+        .submit_with(who, submission, on_denial, signature_check)
         .await
         .map_err(|error| {
             if error.is_retryable() {

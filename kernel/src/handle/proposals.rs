@@ -130,7 +130,7 @@ impl Kernel {
         command: Command,
     ) -> Result<Reply, SubmitError> {
         let entry = self.with_unique_client(entry(who.principal(claimed), command));
-        self.authorize_and_execute(who, entry, OnDenial::Refuse)
+        self.authorize_and_execute(who, entry, OnDenial::Refuse, None)
             .await
     }
 
@@ -190,15 +190,18 @@ impl Kernel {
         who: &Requester,
         submission: Submission,
     ) -> Result<Reply, SubmitError> {
-        self.submit_with(who, submission, OnDenial::Refuse).await
+        self.submit_with(who, submission, OnDenial::Refuse, None)
+            .await
     }
 
-    /// Like [`Self::submit_for`], for a request that may ask to override the Policies.
+    /// Like [`Self::submit_for`], for a request that may ask to override the Policies, or has
+    /// passed the signature check with this fingerprint.
     pub(crate) async fn submit_with(
         &self,
         who: &Requester,
         submission: Submission,
         on_denial: OnDenial,
+        signature_check: Option<[u8; 32]>,
     ) -> Result<Reply, SubmitError> {
         let principal = who.principal(submission.principal);
         let client = if has_bug(Bug::AnswerOfAnother) {
@@ -233,7 +236,10 @@ impl Kernel {
             since: Some(submission.since),
             ..entry(principal, command)
         };
-        match self.authorize_and_execute(who, entry, on_denial).await {
+        match self
+            .authorize_and_execute(who, entry, on_denial, signature_check)
+            .await
+        {
             // A retry cannot succeed, so return a final refusal.
             Err(SubmitError::Propose(ProposeError::TooLarge { bytes })) => {
                 Ok(Reply::Refused(too_large(bytes)))
@@ -296,6 +302,7 @@ impl Kernel {
         who: &Requester,
         mut entry: Entry,
         on_denial: OnDenial,
+        signature_check: Option<[u8; 32]>,
     ) -> Result<Reply, SubmitError> {
         for _ in 0..MAX_AUTHORIZATION_ATTEMPTS {
             let state = self.state();
@@ -323,6 +330,7 @@ impl Kernel {
                 rules_revision: state.rules,
                 from: who.from(),
                 by_team: by_team && state.has(Feature::SourceTracking),
+                signature_check,
                 #[cfg(feature = "faults")]
                 member: kelson_model::id::MemberId(
                     match state.cluster_version < kelson_state::version::CLUSTER_VERSION {
@@ -500,12 +508,12 @@ mod tests {
         // A failing leader may have committed it, and the next leader receives it too.
         let revoke = kernel.with_unique_client(entry(admin, revoke));
         let first = kernel
-            .authorize_and_execute(&Requester::Local, revoke.clone(), OnDenial::Refuse)
+            .authorize_and_execute(&Requester::Local, revoke.clone(), OnDenial::Refuse, None)
             .await;
         let first = first.unwrap();
         assert!(matches!(first, Reply::Done { .. }), "{first:?}");
         let again = kernel
-            .authorize_and_execute(&Requester::Local, revoke, OnDenial::Refuse)
+            .authorize_and_execute(&Requester::Local, revoke, OnDenial::Refuse, None)
             .await;
         assert_eq!(again.unwrap(), first);
         // A member that was shut down fails without waiting for a leader.

@@ -60,6 +60,8 @@ pub fn apply_versioned(state: &mut State, index: Index, entry: &Entry, since: u3
         Some(asked) if asked.by_team => entry.command.check_team_change(state, &context),
         Some(_) | None => Ok(()),
     });
+    let passed = entry.asked.and_then(|it| it.signature_check);
+    let allowed = allowed.and_then(|()| entry.command.require_signature_check(state, passed));
     let applied = allowed.and_then(|()| entry.command.apply(state, &context));
     let reply = match applied.and_then(|it| settle(state, &before, &context).map(|()| it)) {
         Ok(reply) => {

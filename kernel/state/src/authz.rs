@@ -8,6 +8,7 @@
 
 mod lockouts;
 mod manual_changes;
+mod signature_check;
 
 use core::net::IpAddr;
 
@@ -21,6 +22,7 @@ use kelson_model::request::Refusal;
 use kelson_model::time::{ClusterTime, WallTime};
 use serde::{Deserialize, Serialize};
 
+pub use self::signature_check::SignatureCheck;
 pub use crate::access_scope::AccessScope;
 use crate::record::{Grant, GrantKey};
 use crate::reply::refusal;

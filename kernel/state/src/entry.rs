@@ -37,7 +37,7 @@ pub struct Entry {
 
 /// Where an external request came from and how it was authorized. The kernel's own entries have
 /// none.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct RequestOrigin {
     /// The revision of the access rules that authorized it.
     pub rules_revision: u64,
@@ -45,6 +45,9 @@ pub struct RequestOrigin {
     pub from: Option<IpAddr>,
     /// Whether the caller is below a cluster-wide operator.
     pub by_team: bool,
+    /// The [fingerprint](crate::authz::SignatureCheck::fingerprint) of the signature check that it
+    /// has passed, if it needed one.
+    pub signature_check: Option<[u8; 32]>,
     /// The member that received it.
     #[cfg(feature = "next")]
     pub member: MemberId,

@@ -51,6 +51,7 @@ form!(RequestOrigin {
     rules_revision,
     from,
     by_team since 5,
+    signature_check since 5,
     #[cfg(feature = "next")] member since 6,
 });
 

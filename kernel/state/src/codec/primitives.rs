@@ -37,6 +37,15 @@ wrapped!(
     Millis Amount
 );
 
+impl Form for [u8; 32] {
+    fn put(&self, to: &mut Writer) {
+        to.raw(self);
+    }
+    fn take(from: &mut Reader<'_>) -> Result<Self, CodecError> {
+        from.array()
+    }
+}
+
 impl Form for Digest {
     fn put(&self, to: &mut Writer) {
         to.raw(&self.to_bytes());

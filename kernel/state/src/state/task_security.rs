@@ -11,7 +11,7 @@ use kelson_model::limits::MaxLimits;
 use kelson_model::object::Namespace;
 use kelson_model::quantity::Bytes;
 use kelson_model::request::Refusal;
-use kelson_model::task_security::{RUNS_AS_ROOT, TaskSecurity, Violation};
+use kelson_model::task_security::{KeyRule, RUNS_AS_ROOT, TaskSecurity, Violation};
 use kelson_model::template::TaskTemplate;
 use kelson_model::view::Explanation;
 
@@ -30,6 +30,12 @@ impl State {
         namespace
             .ancestors()
             .filter_map(|path| Some((path, self.declared(path)?.security.as_ref()?)))
+    }
+
+    /// The signatures that a namespace and its ancestors require.
+    pub fn key_rules(&self, namespace: &Namespace) -> Vec<KeyRule> {
+        let rules = self.security_rules(namespace);
+        rules.filter_map(|(path, it)| it.key_rule(path)).collect()
     }
 
     /// Whether the namespace or an ancestor forbids running as root.

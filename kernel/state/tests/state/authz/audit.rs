@@ -20,7 +20,7 @@ fn asked(world: &World, command: Command) -> Entry {
         asked: Some(RequestOrigin {
             rules_revision: rules,
             from,
-            by_team: false,
+            ..RequestOrigin::default()
         }),
         ..world.entry(Principal::new("alice", "cli"), command)
     }

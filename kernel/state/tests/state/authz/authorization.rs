@@ -242,7 +242,7 @@ fn a_change_authorized_under_outdated_rules_is_not_applied() {
         asked: Some(RequestOrigin {
             rules_revision: rules,
             from: None,
-            by_team: false,
+            ..RequestOrigin::default()
         }),
         ..world.entry(Principal::new("alice", "cli"), command)
     };

@@ -58,7 +58,7 @@ pub(crate) fn entry(command: Command) -> Entry {
         asked: Some(RequestOrigin {
             rules_revision: 5,
             from: Some([10, 0, 0, 1].into()),
-            by_team: false,
+            ..RequestOrigin::default()
         }),
         command,
     }
@@ -633,7 +633,7 @@ pub(crate) fn state() -> State {
     let seen = RequestOrigin {
         rules_revision: world.state.rules,
         from: Some([10, 0, 0, 1].into()),
-        by_team: false,
+        ..RequestOrigin::default()
     };
     let weigh = Entry {
         at: world.now,

@@ -78,6 +78,7 @@ fn by_team(world: &mut World, mut command: Command) -> Option<Code> {
             rules_revision: world.state.rules,
             from: None,
             by_team: true,
+            ..RequestOrigin::default()
         }),
         ..world.entry(Principal::new("alice", "cli"), command)
     };

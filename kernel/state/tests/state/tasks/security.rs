@@ -4,6 +4,7 @@ use kelson_model::capability::Capability;
 use kelson_model::code::Code;
 use kelson_model::id::{AgentId, Digest};
 use kelson_model::object::ObjectKey;
+use kelson_model::principal::Principal;
 use kelson_model::request::SetField;
 use kelson_model::task::{TaskState, TaskStatus};
 use kelson_model::task_security::RUNS_AS_ROOT;
@@ -12,6 +13,7 @@ use kelson_state::codec::check_cluster_version;
 use kelson_state::command::{Command, RecordBlobs};
 use kelson_state::endpoints::endpoints_of;
 use kelson_state::version::CLUSTER_VERSION;
+use kelson_state::{Entry, RequestOrigin};
 use serde_json::{Value, json};
 
 use crate::support::sources::{SHOP, accept, declaring};
@@ -402,4 +404,55 @@ fn an_edit_gives_a_tenants_task_access_to_its_node_only_with_a_grant() {
             }
         }
     }
+}
+
+#[test]
+fn an_edit_is_refused_if_its_keys_or_images_have_changed_since_its_signature_check() {
+    let (mut world, _) = world(CLUSTER_VERSION);
+    let web = service_in("shop", "web");
+    let image = |name: &str| format!("{name}@{}", Digest::of(name.as_bytes()));
+    let require = |world: &mut World, key: &str| {
+        let pem = format!("-----BEGIN PUBLIC KEY-----\n{key}\n-----END PUBLIC KEY-----\n");
+        declare(world, "default", "shop", &json!({"imageKeys": [pem]}));
+    };
+    let edit = set(&web, "/spec/run/image", json!(image("b")));
+    let check = |world: &World| {
+        edit.signature_check(&world.state)
+            .map(|it| it.fingerprint())
+    };
+    let is_applied = |world: &mut World, signature_check: Option<[u8; 32]>| {
+        let entry = Entry {
+            asked: Some(RequestOrigin {
+                rules_revision: world.state.rules,
+                signature_check,
+                ..RequestOrigin::default()
+            }),
+            ..world.entry(Principal::new("alice", "cli"), edit.clone())
+        };
+        let reply = world.apply_entry(&entry);
+        let refused = reply.refused();
+        assert!(
+            refused.is_none_or(|it| it.message.contains("changed while")),
+            "{reply:?}"
+        );
+        refused.is_none()
+    };
+    world.serve(&web, json!({"run": {"image": image("a")}}));
+
+    let without_rule = check(&world);
+    require(&mut world, "AAAA");
+    assert!(!is_applied(&mut world, without_rule));
+
+    let with_old_key = check(&world);
+    require(&mut world, "BBBB");
+    assert!(!is_applied(&mut world, with_old_key));
+
+    let current = check(&world);
+    assert!(is_applied(&mut world, current));
+
+    // The object has the image at the time of the check, and loses it before the write.
+    let with_nothing_to_verify = check(&world);
+    assert_eq!(with_nothing_to_verify, None);
+    world.serve(&web, json!({"run": {"image": image("c")}}));
+    assert!(!is_applied(&mut world, with_nothing_to_verify));
 }
