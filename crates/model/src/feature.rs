@@ -186,7 +186,7 @@ features! {
     DeclinedImageCopies = 5, before: "it is stored without the field";
     /// Restores load dumps, mask data and treat volumes as units.
     DumpLoads = 5, before: "the fields and such restores are rejected";
-    /// Ephemeral agents drain at shutdown, are removed when unreachable, and get no new volumes.
+    /// Ephemeral agents drain at shutdown, are removed and then deleted, and get no new volumes.
     EphemeralAgents = 5, before: "they are like any other agent";
     /// Nodes have the conditions from `AddressLost` on.
     ExtendedNodeConditions = 5, before: "they are dropped from a report";

@@ -12,7 +12,7 @@ use kelson_scheduling::healing::Healer;
 use kelson_scheduling::preemption::PreemptionPlanner;
 use kelson_scheduling::quota::quotas_to_enforce;
 use kelson_state::State;
-use kelson_state::command::{Command, ProcessAgentDeadlines};
+use kelson_state::command::{Command, ProcessAgentDeadlines, is_agent_expired};
 use tokio::task::spawn_blocking;
 use tokio::time::sleep;
 
@@ -28,12 +28,14 @@ const PREEMPTION_INTERVAL: Duration = Duration::from_millis(20);
 const SCAN_BACKOFF_FACTOR: u32 = 20;
 /// How long cached deadlines are used.
 const DEADLINE_CACHE_TTL: Millis = Millis(10_000);
+/// The interval between scans for expired ephemeral agents.
+const EXPIRY_INTERVAL: Millis = Millis(60_000);
 /// Concurrent proposals share log entries. More would delay the requests that queue behind them.
 const CONCURRENT_PROPOSALS: usize = 16;
 /// Watchdog deadline for one pass.
 const WATCHDOG_DEADLINE: Duration = Duration::from_secs(10);
 
-/// The leader loop for unreachable, draining and preempting agents.
+/// The leader loop for unreachable, draining, preempting and ephemeral agents.
 ///
 /// *Flow:* twice a second, it proposes the agent deadlines that have passed, the healing of a mass
 /// failure, preemptions for higher priorities, and evictions for enforced quotas. *Guarantees:*
@@ -47,9 +49,13 @@ pub async fn run_evictions(kernel: LeaderTerm) -> Result<(), SubmitError> {
     let mut view = kernel.watch();
     let mut deadlines = DeadlineCache::default();
     let mut scan = EvictionScan::default();
+    let mut next_expiry = ClusterTime(0);
     loop {
-        let is_quiet =
-            |state: &State| state.agents_with_deadlines().next().is_none() && !may_preempt(state);
+        let is_quiet = |state: &State| {
+            state.agents_with_deadlines().next().is_none()
+                && !state.has_ephemeral_agents()
+                && !may_preempt(state)
+        };
         if is_quiet(&view.borrow()) {
             watchdog.waiting("for an agent to go", None);
             if view.wait_for(|state| !is_quiet(state)).await.is_err() {
@@ -57,7 +63,11 @@ pub async fn run_evictions(kernel: LeaderTerm) -> Result<(), SubmitError> {
             }
         }
         watchdog.working("looks for what is due on agents", WATCHDOG_DEADLINE);
-        let due = deadlines.due(&kernel.state(), kernel.now());
+        let mut due = deadlines.due(&kernel.state(), kernel.now());
+        if next_expiry <= kernel.now() {
+            next_expiry = kernel.now().after(EXPIRY_INTERVAL);
+            due.extend(expired_agents(&kernel.state(), kernel.now()));
+        }
         let settle = |agents: &[AgentId]| {
             let agents = agents.to_vec();
             Command::ProcessAgentDeadlines(ProcessAgentDeadlines { agents })
@@ -94,6 +104,13 @@ pub async fn run_evictions(kernel: LeaderTerm) -> Result<(), SubmitError> {
         })
         .await;
     }
+}
+
+/// The ephemeral agents whose records are to be deleted.
+fn expired_agents(state: &State, now: ClusterTime) -> Vec<AgentId> {
+    let agents = state.agents.values();
+    let expired = agents.filter(|it| is_agent_expired(state, it, now));
+    expired.map(|it| it.id).collect()
 }
 
 /// Whether priorities or quotas can cause evictions.

@@ -28,6 +28,11 @@ impl State {
         self.has(Feature::EphemeralAgents) && agent.is_ephemeral()
     }
 
+    /// Whether the cluster has ephemeral agents, including those that are gone.
+    pub fn has_ephemeral_agents(&self) -> bool {
+        self.has(Feature::EphemeralAgents) && self.directory.fleet().ephemeral > 0
+    }
+
     /// Whether an ephemeral agent has announced its shutdown.
     pub fn is_departing(&self, agent: &Agent) -> bool {
         self.has(Feature::EphemeralAgents) && agent.departure().is_some()
@@ -41,9 +46,7 @@ impl State {
         let asks_for_them = |it: &Constraint| {
             it.attribute == EPHEMERAL && matches!(it.rule(), Some(Rule::Is("true") | Rule::Like(_)))
         };
-        self.has(Feature::EphemeralAgents)
-            && self.directory.fleet().ephemeral > 0
-            && !rules.any(asks_for_them)
+        self.has_ephemeral_agents() && !rules.any(asks_for_them)
     }
 
     /// Whether an unreachable ephemeral agent is to be marked gone.

@@ -135,6 +135,15 @@ impl LookupIndex {
         }
     }
 
+    /// Forgets an agent that is gone, and has neither a reservation nor a claim.
+    pub(super) fn drop_gone_agent(&mut self, agent: &Agent) {
+        self.fleet.change(agent, u64::saturating_sub);
+        self.awaited.remove(&agent.id);
+        if self.tokens.get(&agent.token) == Some(&agent.id) {
+            self.tokens.remove(&agent.token);
+        }
+    }
+
     /// The agent with this token.
     pub(super) fn agent_by_token(&self, token: &str) -> Option<AgentId> {
         self.tokens.get(token).copied()

@@ -240,6 +240,14 @@ impl State {
         self.records.agents.insert(agent.id, Arc::new(agent));
     }
 
+    /// Deletes an agent that is gone, and has neither a reservation nor a claim.
+    pub(crate) fn drop_gone_agent(&mut self, id: AgentId) {
+        if let Some(agent) = self.records.agents.remove(&id) {
+            self.directory.write(OWNER).drop_gone_agent(&agent);
+            self.add_tombstone(RowKey::Agent(id));
+        }
+    }
+
     /// Writes a seat.
     pub(crate) fn put_seat(&mut self, seat: Seat) {
         self.journal.touch_seat(self.records.index, &seat.id);

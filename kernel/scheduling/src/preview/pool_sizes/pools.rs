@@ -6,10 +6,10 @@ use std::collections::BTreeSet;
 use kelson_model::agent::{AgentDescription, AgentState, DEPARTING, EPHEMERAL};
 use kelson_model::id::AgentId;
 use kelson_model::object::ObjectKey;
-use kelson_model::placement::{ZONE_ATTRIBUTE, matches_pattern};
+use kelson_model::placement::ZONE_ATTRIBUTE;
 use kelson_model::pool::{AGENT_POOL, PoolSpec};
 use kelson_state::object::Object;
-use kelson_state::placement::{Matchers, attribute, scalar_size};
+use kelson_state::placement::{Matchers, attribute, is_in_pool, scalar_size};
 use kelson_state::record::Agent;
 use kelson_state::{State, TaskRef};
 use serde::Deserialize as _;
@@ -81,17 +81,8 @@ impl<'a> Pool<'a> {
     ) -> Option<Self> {
         let spec = PoolSpec::deserialize(object.spec.value()).ok()?;
         let listed = spec.ingress.as_ref().and_then(|it| it.agents.as_ref());
-        let is_selected = |agent: &&Agent| {
-            let matches = |(name, pattern): (&String, &String)| {
-                attribute(agent, name).is_some_and(|value| matches_pattern(value, pattern))
-            };
-            agent.incarnation > 0
-                && !agent.is_idle_simulation()
-                && spec.select.iter().all(matches)
-                && listed.is_none_or(|it| it.contains(&agent.id.to_string()))
-        };
         let agents = state.agents.values().map(|it| &**it);
-        let mut members = Vec::from_iter(agents.filter(is_selected));
+        let mut members = Vec::from_iter(agents.filter(|it| is_in_pool(&spec, it)));
         let mut zones = BTreeSet::new();
         let newest_first = members.iter().copied().rev().filter(|_| listed.is_none());
         let models = newest_first.filter(|it| zones.insert(attribute(it, ZONE_ATTRIBUTE)));

@@ -18,6 +18,7 @@ mod simulated;
 
 pub use self::agent_state::SetAgentState;
 pub use self::batch::{AgentBatch, AgentCommand};
+pub use self::ephemeral::is_agent_expired;
 pub use self::node_health::{RecordNodeHealth, SetNetworkFault};
 pub use self::process_deadlines::{HealTasks, ProcessAgentDeadlines};
 pub use self::record_agent_drift::RecordAgentDrift;

@@ -53,7 +53,8 @@ pub(crate) fn apply(
             AgentState::Unreachable if !state.losses().exceed_limit() => {
                 mark_overdue_tasks_lost(state, context, &agent);
             }
-            AgentState::Unreachable | AgentState::Gone => {}
+            AgentState::Unreachable => {}
+            AgentState::Gone => super::ephemeral::delete_if_expired(state, context, &agent),
         }
     }
     context.done(None)

@@ -72,7 +72,7 @@ pub(crate) fn apply(state: &mut State, context: &Context, command: &RegisterAgen
         None => state.agent_by_token(&command.token).cloned(),
         Some(id) => match state.agents.get(&id) {
             Some(known) => Some(known.clone()),
-            None if has_lost_enrollment(state, id, command) => None,
+            None if was_enrolled(state, id, command) => None,
             None => return unknown_agent(id),
         },
     };
@@ -183,9 +183,9 @@ pub(crate) fn apply(state: &mut State, context: &Context, command: &RegisterAgen
     }
 }
 
-/// Whether an unknown agent joined in entries that a quorum recovery lost. Agent records are never
-/// deleted, so only a recovery leaves gaps below this cluster's ID counter.
-fn has_lost_enrollment(state: &State, id: AgentId, command: &RegisterAgent) -> bool {
+/// Whether an unknown agent joined this cluster. A gap below the ID counter is an ephemeral agent
+/// that was deleted, or one that joined in entries that a quorum recovery lost.
+fn was_enrolled(state: &State, id: AgentId, command: &RegisterAgent) -> bool {
     state.has(Feature::LostEnrollments)
         && id <= state.last_agent
         && command.cluster == state.cluster

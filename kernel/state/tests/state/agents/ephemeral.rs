@@ -2,13 +2,16 @@
 
 use kelson_model::agent::{AgentDescription, AgentState, DEPARTING, EPHEMERAL};
 use kelson_model::id::{AgentId, TaskId};
+use kelson_model::object::ObjectKey;
 use kelson_model::request::{DrainAgent, SetLossLimit};
 use kelson_model::task::TaskState;
 use kelson_state::Reply;
 use kelson_state::command::{Command, ProcessAgentDeadlines, RegisterAgent};
 use serde_json::{Value, json};
 
-use crate::support::world::{World, service, spec, volume_agent};
+use crate::support::world::{
+    World, desired, ns, service, spec, through_snapshot, volume_agent, with_volume,
+};
 
 const MINUTE: u64 = 60_000;
 
@@ -152,4 +155,65 @@ fn an_older_cluster_treats_it_like_any_agent() {
         state_after(&mut world, agent, 60 * MINUTE),
         AgentState::Unreachable
     );
+}
+
+/// The agents that remain after some more time, with the deadlines of all processed.
+fn agents_after(world: &mut World, millis: u64) -> Vec<AgentId> {
+    world.wait(millis);
+    let agents = world.state.agents.keys().copied().collect();
+    world.done(Command::ProcessAgentDeadlines(ProcessAgentDeadlines {
+        agents,
+    }));
+    let stored = through_snapshot(&world.state);
+    stored.agents.keys().copied().collect()
+}
+
+#[test]
+fn a_gone_agent_is_deleted_unless_it_is_permanent_has_volumes_or_is_the_model_of_a_pool() {
+    let mut world = World::new();
+    let permanent = world.attach(volume_agent(4, 1024));
+    let with_data = world.attach(volume_agent(4, 1024));
+    world.serve(&service("db"), with_volume(spec("db", 1), 1));
+    world.launch(&service("db"), 0, with_data);
+    attach_again(&mut world, with_data, false);
+    let [idle, newest] = [(); 2].map(|()| world.attach(ephemeral()));
+    let pool = ObjectKey::new("AgentPool", ns("default"), "workers");
+    world.commit(vec![desired(&pool, json!({"atLeast": 1}))], Vec::new());
+    let all = [permanent, with_data, idle, newest];
+    for agent in all {
+        world.set_agent(agent, AgentState::Gone);
+    }
+    assert_eq!(agents_after(&mut world, 59 * MINUTE), all);
+    assert_eq!(
+        agents_after(&mut world, MINUTE),
+        [permanent, with_data, newest]
+    );
+    let next = world.attach(ephemeral());
+    assert_eq!(agents_after(&mut world, 0), [permanent, with_data, next]);
+}
+
+#[test]
+fn a_deleted_agent_returns_with_its_id() {
+    let mut world = World::new();
+    let id = world.attach(ephemeral());
+    let agent = world.the_agent(id);
+    world.set_agent(id, AgentState::Gone);
+    assert!(agents_after(&mut world, 60 * MINUTE).is_empty());
+    let reply = world.apply(Command::RegisterAgent(RegisterAgent {
+        agent: Some(id),
+        token: agent.token.to_string(),
+        incarnation: agent.incarnation + 1,
+        description: ephemeral(),
+        cluster: world.state.cluster.clone(),
+    }));
+    assert!(matches!(reply, Reply::Attached { .. }), "{reply:?}");
+    assert!(world.the_agent(id).is_schedulable());
+}
+
+#[test]
+fn an_older_cluster_deletes_no_agent() {
+    let mut world = World::at(4);
+    let id = world.attach(ephemeral());
+    world.set_agent(id, AgentState::Gone);
+    assert_eq!(agents_after(&mut world, 120 * MINUTE), [id]);
 }
