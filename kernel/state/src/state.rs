@@ -22,6 +22,7 @@ mod ca_rotation;
 mod claims;
 mod clock;
 mod config;
+mod cron_handover;
 mod default_readiness;
 mod departures;
 mod drift_size_limits;

@@ -3,7 +3,7 @@
 use kelson_sdk::serde_json::{Value, json};
 use kelson_sdk::{Call, Health, Reads, Rollout, Status, Turn, Workload};
 
-use crate::cron_job::Concurrency;
+use crate::cron_job::{Concurrency, PAUSED};
 use crate::history::{HISTORY, History};
 use crate::ledger::{LEDGER, Ledger};
 use crate::policy::Policy;
@@ -36,6 +36,9 @@ pub(crate) fn call(
             let is_suspended = policy.suspend || ledger.suspended_by.is_some();
             if kind == WorkloadKind::Job && is_suspended {
                 return Err("it is suspended: resume it first".to_owned());
+            }
+            if turn.read.kept::<bool>(row.id, PAUSED)? == Some(true) {
+                return Err("it is moving to another cluster: run it there afterwards".to_owned());
             }
             let is_alone = matches!(
                 kind,

@@ -20,8 +20,11 @@ use crate::run::{Outcome, Reason};
 use crate::schedule::{Schedule, Zone};
 use crate::status::{self, NextRun};
 
-/// The storage key of [`Progress`].
+/// The storage key of [`Progress`]. The kernel carries its `cursor` and `schedule` to another
+/// cluster when the Environment moves.
 const PROGRESS: &str = "progress";
+/// The storage key that the kernel sets while a move waits for the runs in progress.
+pub(crate) const PAUSED: &str = "kelson.paused";
 /// How far the clock may be behind the cursor before that is reported, in ms.
 const CLOCK_SKEW_TOLERANCE: u64 = 60_000;
 /// The cost, in rows, of finding the next scheduled time and the latest of many. Every three days
@@ -133,7 +136,11 @@ impl Spec for CronJob {
         }
         let hold = match &next {
             NextRun::Held(hold) => Some(hold.clone()),
-            NextRun::At(_) | NextRun::Due | NextRun::Never | NextRun::Behind(_) => None,
+            NextRun::At(_)
+            | NextRun::Due
+            | NextRun::Never
+            | NextRun::Behind(_)
+            | NextRun::Paused => None,
         };
         let activity = pass.finish(hold);
         let status = status::cron_job_status(&pass, next, &activity);
@@ -289,6 +296,10 @@ impl CronJob {
         if progress.schedule != active {
             progress.schedule = active;
             progress.cursor = progress.cursor.max(wall);
+        }
+        // The cursor stays, so the cluster that continues the schedule starts the due runs.
+        if matches!(pass.work.kept::<bool>(PAUSED), Ok(Some(true))) {
+            return NextRun::Paused;
         }
         let too_late = wall.saturating_sub(self.starting_deadline.0.saturating_add(1));
         loop {

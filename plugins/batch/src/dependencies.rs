@@ -40,7 +40,7 @@ pub(crate) enum When {
 pub(crate) struct PublishedState {
     /// The generation that it describes.
     pub(crate) generation: u64,
-    /// Whether a run is active or queued.
+    /// Whether a run is active or queued. The kernel reads it before a move between clusters.
     pub(crate) is_busy: bool,
     /// Whether a run requested by a CronJob's `trigger` is active or queued.
     #[serde(default)]

@@ -15,6 +15,8 @@ pub(crate) enum NextRun {
     Never,
     /// Not before this time, which the clock had reached before it was set back.
     Behind(String),
+    /// After its Environment has moved, or the move has ended.
+    Paused,
     Held(Hold),
 }
 
@@ -72,6 +74,11 @@ pub(crate) fn cron_job_status(
         _ if pass.is_unplaceable => (Health::Degraded, "Unplaceable", unplaceable(pass)),
         NextRun::At(at) => (Health::Healthy, "", format!("next run at {at}")),
         NextRun::Due => (Health::Healthy, "", "the next run is due".to_owned()),
+        NextRun::Paused => (
+            Health::Healthy,
+            "",
+            "its schedule is paused for a move to another cluster".to_owned(),
+        ),
         NextRun::Never => (
             Health::Healthy,
             "Complete",

@@ -53,6 +53,19 @@ pub struct Departure {
     pub revision: Option<Revision>,
     /// Once it is released: what schedulers have recorded about the volumes' slots.
     pub notes: Vec<(VolumeId, Vec<u8>)>,
+    /// Whether its CronJobs start no scheduled runs, so that those in progress can finish.
+    pub is_paused: bool,
+    /// From `Stopping` on: where the target continues the schedules of its CronJobs.
+    pub schedules: Vec<(ObjectKey, ScheduleProgress)>,
+}
+
+/// How far a CronJob's schedule has been handled. These are fields of its scheduler's `progress`.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ScheduleProgress {
+    /// The wall time, in ms, up to which every scheduled time has been run or skipped.
+    pub cursor: u64,
+    /// The schedule and its time zone; absent while it has none, or is suspended.
+    pub schedule: Option<String>,
 }
 
 impl Departure {

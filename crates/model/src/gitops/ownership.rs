@@ -10,9 +10,10 @@ use serde::{Deserialize, Serialize};
 
 use crate::cluster_move::{
     Arrival, Departure, DeparturePhase, IngressNode, Inventory, MoveFailure, MovingStore,
+    ScheduleProgress,
 };
 use crate::id::{Digest, Index, Revision, VolumeId};
-use crate::object::Health;
+use crate::object::{Health, ObjectKey};
 use crate::outlook::RolledBack;
 use crate::reason::HoldReason;
 use crate::soak::Soak;
@@ -73,6 +74,8 @@ pub struct Ownership {
     pub carried: Vec<VolumeId>,
     /// Set while objects remain after a move: the ingress nodes of its owner, once that is known.
     pub forward_to: Option<Vec<IngressNode>>,
+    /// The progress that its CronJobs have arrived with, as long as `landed` is set.
+    pub schedules: Vec<(ObjectKey, ScheduleProgress)>,
 }
 
 /// What a user can confirm about an Environment's ownership.
@@ -265,6 +268,11 @@ impl Ownership {
     pub fn is_stopped(&self) -> bool {
         let departure = self.departure.as_ref();
         departure.is_some_and(|it| it.phase == DeparturePhase::Stopping)
+    }
+
+    /// Whether its CronJobs must start no scheduled run, because it is about to move.
+    pub fn is_paused(&self) -> bool {
+        self.is_stopped() || self.departure.as_ref().is_some_and(|it| it.is_paused)
     }
 
     /// Identifies a confirmation, which lasts no longer than the role.

@@ -239,7 +239,17 @@ impl Mover {
         let ready =
             |state: &State, readings: &Readings| ready_revision(state, readings, &self.source);
         while self.departure()?.phase == DeparturePhase::Copying {
-            self.wait_for(ready).await?;
+            // The Environment's status names the run that this waits for.
+            let must_pause = |state: &State, readings: &Readings| {
+                ready(state, readings)?;
+                let is_running = state.running_cron_job(&self.source).is_some();
+                let is_paused = state.ownership(&self.source)?.is_paused();
+                (!is_running || !is_paused).then_some(is_running)
+            };
+            if self.wait_for(must_pause).await? {
+                self.propose(MoveStep::Pause(id, true)).await?;
+                continue;
+            }
             shrink(|| self.pass(&senders, false)).await?;
             let revision = ready(&self.leader.state(), &self.readings.borrow());
             if let Some(revision) = revision {

@@ -99,6 +99,10 @@ impl Environment<'_> {
         if let Some(why) = state.departure_failure(source, departure) {
             return abort(why);
         }
+        // The schedules must not wait for a target that cannot take over.
+        if departure.is_paused && ready_revision(state, self.readings, source).is_none() {
+            return Some(MoveStep::Pause(departure.id, false).into());
+        }
         if let Some(why) = self.silence(to)? {
             return match departure.phase == DeparturePhase::Stopping {
                 true => abort(why),
@@ -133,6 +137,15 @@ impl Environment<'_> {
             && let Some(message) = rerun_warning(state, source)
         {
             return observe(self.confirmable(Confirmation::Rerun, message));
+        }
+        if let Some(job) = state
+            .running_cron_job(source)
+            .filter(|_| departure.is_paused)
+        {
+            return observe(waiting(format!(
+                "its move to \"{to}\" waits for a run of {job} to finish, and its schedules are \
+                 paused; `kelson jobs cancel` ends the run"
+            )));
         }
         let [done, total] =
             [departure.progress.0, departure.progress.1].map(|it| Bytes(it).humanize());

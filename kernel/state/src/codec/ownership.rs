@@ -2,6 +2,7 @@
 
 use kelson_model::cluster_move::{
     Arrival, Departure, DeparturePhase, IngressNode, Link, LinkEnd, MoveFailure, Preflight,
+    ScheduleProgress,
 };
 use kelson_model::ownership::{
     ClusterRole, Deployment, EarlierClusters, Observation, Ownership, Remote,
@@ -20,6 +21,7 @@ form!(Ownership {
     landed,
     carried,
     forward_to,
+    schedules,
 });
 form!(Observation {
     remote,
@@ -45,7 +47,10 @@ form!(EarlierClusters {
 numbers!(DeparturePhase, "phase of a move" {
     0 = Offered, 1 = Copying, 2 = Stopping, 3 = Released,
 });
-form!(Departure { id, to as Name, phase, volumes, link, progress, revision, notes });
+form!(Departure {
+    id, to as Name, phase, volumes, link, progress, revision, notes, is_paused, schedules,
+});
+form!(ScheduleProgress { cursor, schedule });
 form!(Arrival { id, from as Name, since, volumes, needs, link, is_prepared });
 form!(Link { attempt, ends });
 form!(LinkEnd {

@@ -221,7 +221,11 @@ pub(crate) fn activate(
         source,
         (arrival, revision),
         &departure.notes,
-    )
+    )?;
+    let mut landed = state.ownership(source)?.clone();
+    landed.schedules.clone_from(&departure.schedules);
+    state.put_ownership(source, landed);
+    Some(())
 }
 
 /// Turns the standby volumes of a new owner into orphans that its objects will adopt, and selects

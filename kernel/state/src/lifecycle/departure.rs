@@ -1,7 +1,7 @@
 //! The source's side of a move between clusters.
 //!
-//! *Flow*: `offer`, `start` the copy, `stop` the tasks, and `release`. `abort` ends the move at any
-//! time before that, and lets the tasks start again.
+//! *Flow*: `offer`, `start` the copy, `pause` the CronJobs if one is running, `stop` the tasks, and
+//! `release`. `abort` ends the move at any time before that, and lets the tasks start again.
 //!
 //! *Guarantees*: from `stop` on, no task of the Environment starts and no revision is applied, so
 //! the final copy is never stale. It is released only without a live task, to a target that has all
@@ -73,6 +73,8 @@ pub(crate) fn offer(state: &mut State, context: &Context, source: &str, to: &str
         progress: (0, 0),
         revision: None,
         notes: Vec::new(),
+        is_paused: false,
+        schedules: Vec::new(),
     })?;
     put(state, source, ownership, departure);
     let message = format!("{source} begins to move to \"{to}\"");
@@ -106,7 +108,18 @@ pub(crate) fn report(state: &mut State, source: &str, id: Index, bytes: (u64, u6
     Some(())
 }
 
-/// Stops all tasks, if the Environment still runs the revision for which the target is ready.
+/// Pauses or resumes the schedules of the CronJobs during the copy.
+pub(crate) fn pause(state: &mut State, source: &str, id: Index, is_paused: bool) -> Option<()> {
+    let (ownership, mut departure) = find(state, source, id)?;
+    if departure.phase == DeparturePhase::Copying {
+        departure.is_paused = is_paused;
+        put(state, source, ownership, departure);
+    }
+    Some(())
+}
+
+/// Stops all tasks, if the Environment still runs the revision for which the target is ready, and
+/// none of its CronJobs is running.
 pub(crate) fn stop(
     state: &mut State,
     context: &Context,
@@ -118,9 +131,11 @@ pub(crate) fn stop(
         || state.running_revision(source) != Some(revision)
         || state.departure_failure(source, &departure).is_some()
         || state.unconfirmed_rerun(source, |_| false).is_some()
+        || state.running_cron_job(source).is_some()
     {
         return None;
     }
+    (departure.is_paused, departure.schedules) = (false, state.schedules_of(source));
     (departure.phase, departure.revision) = (DeparturePhase::Stopping, Some(revision.clone()));
     put(state, source, ownership, departure);
     for task in Vec::from_iter(state.live_tasks_of_source(source).map(|it| it.id())) {

@@ -146,6 +146,7 @@ pub(crate) fn set_object(
     }
     if is_new {
         adopt_volumes(state, context, &desired.key);
+        state.note_schedule(&desired.key);
     }
     if is_changed {
         state.touch_shared_volume(&desired.key);

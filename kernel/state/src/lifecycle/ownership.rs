@@ -46,6 +46,9 @@ pub(crate) fn settled(state: &State, index: Index, source: &str) -> Ownership {
         (ownership.landed, ownership.carried) = (None, Vec::new());
     }
     (ownership.landed).take_if(|landed| applied.is_some_and(|it| *it != *landed));
+    if ownership.landed.is_none() {
+        ownership.schedules.clear();
+    }
     let named = state.declared_cluster(source);
     let named =
         named.filter(|it| role == ClusterRole::Elsewhere && !ownership.candidates.contains(it));

@@ -103,7 +103,7 @@ impl State {
         (!is_allowed).then(|| format!("{source} does not run in this cluster"))
     }
 
-    /// Writes an ownership, and announces a change of its fence or its forwarding.
+    /// Writes an ownership, and announces a change of its fence, its pause or its forwarding.
     pub(crate) fn put_ownership(&mut self, source: &str, ownership: Ownership) {
         let known = self.sources.get(source).map(|it| SourceRecord::clone(it));
         let mut record = known.unwrap_or_default();
@@ -112,6 +112,7 @@ impl State {
         }
         let before = record.ownership.take().unwrap_or_default();
         let is_announced = before.is_stopped() != ownership.is_stopped()
+            || before.is_paused() != ownership.is_paused()
             || before.forward_to != ownership.forward_to;
         self.put_source(SourceRecord {
             name: source.to_owned(),
@@ -122,6 +123,7 @@ impl State {
             for key in Vec::from_iter(self.objects_of_source(source).map(|it| it.key.clone())) {
                 let at = self.records.index;
                 self.journal.touch_object(at, &key);
+                self.note_schedule(&key);
                 self.resend_to_scheduler(&key);
                 self.touch_shared_volume(&key);
             }

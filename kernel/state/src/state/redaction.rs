@@ -67,6 +67,7 @@ impl State {
         redacted.outlook.preflight = None;
         if let Some(ownership) = &mut redacted.ownership {
             (ownership.departure, ownership.arrival) = (None, None);
+            ownership.schedules.clear();
             if let Some(remote) = &mut ownership.observation.remote {
                 remote.deployment.rolled_back.clear();
             }

@@ -9,6 +9,7 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 use super::{State, find_template};
+use crate::object::Object;
 use crate::record::Seat;
 use crate::tasks::TaskRef;
 
@@ -48,6 +49,19 @@ impl State {
                 })
             });
         }
+    }
+
+    /// A value of an object in its scheduler's storage, if it is a `T`.
+    pub(super) fn scheduler_value<T: DeserializeOwned>(
+        &self,
+        object: &Object,
+        name: &str,
+    ) -> Option<T> {
+        let seat = self.seats.get(&self.seat_of(&object.key)?)?;
+        let value = seat
+            .pairs
+            .get(&format!("of/{}/{name}", object.workload?.0))?;
+        serde_json::from_slice(value).ok()
     }
 
     pub(super) fn update_scheduler_note<T: Serialize + DeserializeOwned>(

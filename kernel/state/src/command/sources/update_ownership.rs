@@ -45,6 +45,8 @@ pub enum MoveStep {
     Connect(Index, Link),
     /// The source has copied these bytes, of that total.
     Report(Index, (u64, u64)),
+    /// The source pauses the schedules of its CronJobs, or resumes them.
+    Pause(Index, bool),
     /// The source stops its tasks, because the target is ready for this revision.
     Stop(Index, Revision),
     /// The source hands over, because the target has published this record.
@@ -82,6 +84,7 @@ variants!(MoveStep, "step of a move" {
     4 = Stop(id, revision), 5 = Release(record), 6 = Abort(id, why), 7 = EndForwarding(since),
     8 = Receive(admission), 9 = Listen(since, ends), 10 = Prepare(since),
     11 = Activate(record, epoch), 12 = Reject(since, why), 13 = Discard(asked),
+    14 = Pause(id, is_paused),
 });
 
 pub(crate) fn apply(state: &mut State, context: &Context, command: &UpdateOwnership) -> Reply {
@@ -112,6 +115,7 @@ fn advance_move(state: &mut State, context: &Context, source: &str, step: &MoveS
         MoveStep::Start(id) => departure::start(state, source, *id),
         MoveStep::Connect(id, link) => departure::connect(state, source, *id, link),
         MoveStep::Report(id, bytes) => departure::report(state, source, *id, *bytes),
+        MoveStep::Pause(id, is_paused) => departure::pause(state, source, *id, *is_paused),
         MoveStep::Stop(id, revision) => departure::stop(state, context, source, (*id, revision)),
         MoveStep::Release(record) => departure::release(state, context, source, record),
         MoveStep::Abort(id, why) => departure::abort(state, context, source, (*id, why.as_str())),

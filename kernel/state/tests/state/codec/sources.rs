@@ -1,6 +1,8 @@
 //! The errors and holds of a source, with all their fields set.
 
-use kelson_model::cluster_move::{Arrival, Departure, DeparturePhase, IngressNode, Link, LinkEnd};
+use kelson_model::cluster_move::{
+    Arrival, Departure, DeparturePhase, IngressNode, Link, LinkEnd, ScheduleProgress,
+};
 use kelson_model::code::Code;
 use kelson_model::id::{AgentId, Index, VolumeId};
 use kelson_model::lifecycle::{Condition, Dependency, Hook, Ignored, Lifecycle};
@@ -150,7 +152,7 @@ fn ownership_steps() -> Vec<(String, OwnershipStep)> {
         .collect()
 }
 
-fn move_steps() -> [MoveStep; 14] {
+fn move_steps() -> [MoveStep; 15] {
     let (id, why) = (Index(7), || "it has failed".to_owned());
     let ends = vec![LinkEnd {
         address: ("192.0.2.1".to_owned(), 20_000),
@@ -161,6 +163,10 @@ fn move_steps() -> [MoveStep; 14] {
         ends: ends.clone(),
     };
     let needs = vec![(AgentId(1), Resources::default())];
+    let progress = ScheduleProgress {
+        cursor: 4,
+        schedule: Some("@daily UTC".to_owned()),
+    };
     let departure = Departure {
         id,
         to: "us".to_owned(),
@@ -170,6 +176,8 @@ fn move_steps() -> [MoveStep; 14] {
         progress: (1, 2),
         revision: Some(revision(1)),
         notes: vec![(VolumeId(1), vec![3])],
+        is_paused: false,
+        schedules: vec![(label(1, 0).object, progress)],
     };
     let arrival = Arrival {
         id,
@@ -201,5 +209,6 @@ fn move_steps() -> [MoveStep; 14] {
         MoveStep::Activate(Box::new(departure), 2),
         MoveStep::Reject(id, why()),
         MoveStep::Discard(id),
+        MoveStep::Pause(id, true),
     ]
 }
