@@ -241,6 +241,33 @@ mod tests {
     }
 
     #[test]
+    fn the_packaged_units_let_an_ephemeral_agent_drain_at_shutdown_and_not_at_a_restart() {
+        let agent = include_str!("../../tools/packaging/systemd/kelson-agent.service");
+        let tasks = include_str!("../../tools/packaging/systemd/kelson-agent-tasks.service");
+        let values = |unit: &'static str, key: &str| -> Vec<&'static str> {
+            let settings = unit.lines().filter_map(|it| it.split_once('='));
+            let found = settings.filter(|it| it.0 == key);
+            found.flat_map(|it| it.1.split_whitespace()).collect()
+        };
+        for needed in [
+            "network-online.target",
+            "nss-lookup.target",
+            "kelson-kernel.service",
+        ] {
+            assert!(values(agent, "After").contains(&needed), "{needed}");
+        }
+        assert_eq!(values(tasks, "Before"), ["kelson-agent.service"]);
+        assert_eq!(values(tasks, "After"), ["network.target"]);
+        assert_eq!(values(agent, "KillMode"), ["process"]);
+        assert!(values(agent, "KillSignal").is_empty());
+        assert_eq!(values(agent, "RestartKillSignal"), ["SIGUSR1"]);
+        let timeout = values(agent, "TimeoutStopSec").concat();
+        let minutes: u64 = timeout.strip_suffix("min").unwrap().parse().unwrap();
+        let drain = parse("--ephemeral").drain_timeout().unwrap();
+        assert!(minutes * 60_000 >= 2 * drain.0);
+    }
+
+    #[test]
     fn a_stored_file_is_read_and_a_damaged_one_names_the_remedy() {
         let directory = tempfile::tempdir().unwrap();
         let read = |content: &str| {

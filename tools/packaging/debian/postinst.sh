@@ -29,6 +29,9 @@ if [ -n "${2:-}" ]; then
     # deb-systemd-invoke obeys policy-rc.d.
     invoke=$(command -v deb-systemd-invoke) || invoke=systemctl
     # Never the task unit: the new agent adopts its tasks.
-    "$invoke" try-restart kelson-kernel.service kelson-agent.service ||
-        echo 'kelson: a service did not restart; see systemctl status "kelson*"' >&2
+    # One at a time, or the agent would stay down for as long as the kernel takes to restart.
+    for unit in kelson-kernel.service kelson-agent.service; do
+        "$invoke" try-restart "$unit" ||
+            echo 'kelson: a service did not restart; see systemctl status "kelson*"' >&2
+    done
 fi
