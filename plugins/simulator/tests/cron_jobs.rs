@@ -2,11 +2,13 @@
 
 #![expect(clippy::unwrap_used, clippy::indexing_slicing, reason = "tests")]
 
+use kelson_model::id::Index;
 use kelson_model::time::WallTime;
-use kelson_state::command::{Command, SetClock};
+use kelson_scheduler_api::StateWrite;
+use kelson_state::command::{Command, CommitTurn, SetClock};
 use serde_json::{Value, json};
 
-use crate::built_in::{Way, World, each_way};
+use crate::built_in::{Way, World, each_way, key, seat};
 
 const CRON: &str = "CronJob/a";
 const NONE: [u32; 0] = [];
@@ -322,4 +324,48 @@ fn successful_runs_do_not_push_the_last_failures_out_of_the_history() {
             ["failed", "failed", "succeeded", "succeeded"]
         );
     });
+}
+
+/// Writes the note with which the kernel pauses or resumes the schedule during a move.
+fn set_paused(world: &mut World, is_paused: bool) {
+    let (state, seat) = (&world.cluster.state, seat("batch"));
+    let workload = state.objects[&key(CRON)].workload.unwrap();
+    let turn = CommitTurn {
+        turn_no: state.seats[&seat].turn_no + 1,
+        component: state.frameworks[&seat.framework].component.clone().unwrap(),
+        seat,
+        cursor: Index(0),
+        common_cursor: Index(0),
+        operations: Vec::new(),
+        writes: vec![StateWrite {
+            group: 0,
+            key: format!("of/{}/kelson.paused", workload.0),
+            value: Some(is_paused.to_string().into_bytes()),
+        }],
+        demand: None,
+        demand_changes: Vec::new(),
+        wake_at: Some(world.cluster.now),
+        wake_at_wall: None,
+        heard: Index(0),
+    };
+    world.cluster.apply(Command::CommitTurn(turn));
+    world.cluster.restart();
+    world.go();
+}
+
+#[test]
+fn a_paused_schedule_lets_its_run_finish_and_starts_the_due_one_when_it_resumes() {
+    let mut world = World::new(Way::Warm, 1);
+    hourly(&mut world, json!({"concurrency": "replace"}));
+    world.wait(3600);
+    set_paused(&mut world, true);
+    world.wait(3600);
+    assert_eq!(planned(&world, 0), "01:00");
+    world.exit(CRON, 0, 0);
+    assert_eq!(world.history(CRON), ["succeeded"]);
+    assert!(world.status(CRON).contains("paused for a move"));
+    let refusal = world.call("run", json!({"name": "a"})).unwrap_err();
+    assert!(refusal.contains("moving to another cluster"), "{refusal}");
+    set_paused(&mut world, false);
+    assert_eq!(planned(&world, 0), "02:00");
 }

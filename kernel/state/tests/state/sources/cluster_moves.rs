@@ -11,15 +11,16 @@ use kelson_model::object::{DesiredObject, ObjectKey};
 use kelson_model::ownership::{ClusterRole, Ownership};
 use kelson_model::task::TaskState;
 use kelson_model::volume::VolumeRole;
+use kelson_scheduler_api::StateWrite;
 use kelson_state::clusters::{Reading, departure_of, fit, inventory, ready_revision, target_of};
-use kelson_state::command::{Command, MoveStep, OwnershipStep, RecordProxy};
+use kelson_state::command::{Command, CommitTurn, MoveStep, OwnershipStep, RecordProxy};
 use serde_json::{Value, json};
 
 use crate::support::clusters::{PROD, Site, converse, eu_and_us, update};
 use crate::support::sources::accept;
 use crate::support::world::{
-    desired, install, kind, launch, ns, service_in, spec, through_snapshot, volume_agent,
-    with_volume,
+    World, desired, install, kind, launch, ns, seat, service_in, spec, through_snapshot,
+    volume_agent, with_volume,
 };
 
 const SEEDS: u64 = 60;
@@ -572,4 +573,84 @@ fn a_job_that_appears_during_the_copy_holds_the_switch_until_it_is_confirmed() {
     assert_eq!(ready(eu), Some(revision.clone()));
     eu.propose(MoveStep::Stop(id, revision));
     assert!(eu.ownership().is_stopped());
+}
+
+fn report() -> ObjectKey {
+    ObjectKey::new("CronJob", ns("shop"), "report")
+}
+
+/// A value of the CronJob in its scheduler's storage.
+fn stored(world: &World, name: &str) -> Option<Value> {
+    let key = format!("of/{}/{name}", world.workload(&report()).0);
+    let value = world.state.seats.get(&seat("shop"))?.pairs.get(&key)?;
+    serde_json::from_slice(value).ok()
+}
+
+fn store_as_scheduler(world: &mut World, name: &str, value: &Value) {
+    let write = StateWrite {
+        group: 0,
+        key: format!("of/{}/{name}", world.workload(&report()).0),
+        value: Some(value.to_string().into_bytes()),
+    };
+    let turn = CommitTurn {
+        writes: vec![write],
+        ..world.turn(&seat("shop"))
+    };
+    world.apply(Command::CommitTurn(turn));
+    assert_eq!(stored(world, name).as_ref(), Some(value));
+}
+
+#[test]
+fn a_cron_job_finishes_its_run_before_the_switch_and_continues_its_schedule_in_the_target() {
+    let mut model = Model::new();
+    for cluster in &mut model.clusters {
+        let mut framework = install("2");
+        framework.description.kinds.push(kind("CronJob", &[""]));
+        let command = Command::InstallFramework(Box::new(framework));
+        cluster.site.world.done(command);
+        cluster.site.assign("us");
+    }
+    let [eu, us] = &mut model.clusters;
+    let cron_job = || vec![desired(&report(), spec("report", 1))];
+    let progress = json!({"cursor": 7000, "schedule": "@hourly UTC"});
+    accept(&mut eu.site.world, PROD, cron_job());
+    store_as_scheduler(&mut eu.site.world, "progress", &progress);
+    let run = eu.site.world.launch(&report(), 0, eu.agent);
+    eu.site.world.report_state(run, TaskState::Running);
+    converse(&mut eu.site, &mut us.site);
+    us.reconcile();
+    converse(&mut eu.site, &mut us.site);
+
+    let id = eu.ownership().departure.unwrap().id;
+    let stop = MoveStep::Stop(id, eu.site.world.applied(PROD).unwrap());
+    eu.propose(stop.clone());
+    assert!(eu.site.world.seen(run).stop().is_none());
+    eu.propose(MoveStep::Pause(id, true));
+    converse(&mut eu.site, &mut us.site);
+    let message = eu.site.message();
+    assert!(message.contains("waits for a run of"), "{message}");
+    assert_eq!(stored(&eu.site.world, "kelson.paused"), Some(json!(true)));
+
+    eu.site.fail_to_read("us");
+    _ = eu.site.step();
+    assert_eq!(stored(&eu.site.world, "kelson.paused"), Some(json!(false)));
+    eu.read(us);
+
+    // Between two attempts, a run has no task.
+    store_as_scheduler(&mut eu.site.world, "published", &json!({"isBusy": true}));
+    eu.site.world.report_state(run, TaskState::Failed);
+    eu.propose(stop.clone());
+    assert!(!eu.ownership().is_stopped());
+    store_as_scheduler(&mut eu.site.world, "published", &json!({"isBusy": false}));
+    eu.propose(stop);
+    assert!(eu.ownership().is_stopped());
+
+    eu.end_stopped_tasks();
+    eu.send(us);
+    us.read(eu);
+    us.receive();
+    converse(&mut eu.site, &mut us.site);
+    accept(&mut us.site.world, PROD, cron_job());
+    assert_eq!(stored(&us.site.world, "progress"), Some(progress));
+    assert_eq!(stored(&us.site.world, "kelson.paused"), None);
 }
