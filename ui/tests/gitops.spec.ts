@@ -55,7 +55,9 @@ test("a fleet's instances are one table, which says why a release has stopped @s
     "Add the fleet",
   );
   await page.goto("/ui/environments");
-  const rows = page.getByRole("table", { name: `Instances of ${project.name}/shops` }).locator("tbody tr");
+  const rows = page
+    .getByRole("table", { name: `Instances of ${project.name}/shops` })
+    .locator("tbody tr");
   await expect(rows).toHaveText([/shops-acme.*Healthy/, /shops-bolt.*Healthy/]);
   await expect(page.getByRole("region", { name: `${project.name}/shops-acme` })).toHaveCount(0);
 

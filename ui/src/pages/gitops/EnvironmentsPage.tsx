@@ -78,9 +78,7 @@ export function EnvironmentsPage() {
       subtitle="A revision is promoted once it has stayed healthy in the previous stage"
     >
       <Clusters />
-      <Loaded query={useSources()}>
-        {({ items }) => <Environments sources={items} />}
-      </Loaded>
+      <Loaded query={useSources()}>{({ items }) => <Environments sources={items} />}</Loaded>
     </Page>
   );
 }
