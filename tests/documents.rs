@@ -5,6 +5,8 @@
 //! before you commit it. `tests/black_box/documents.rs` runs the commands in the documents.
 #![expect(clippy::unwrap_used, reason = "tests")]
 
+#[path = "documents/metrics.rs"]
+mod metrics;
 #[path = "documents/routes.rs"]
 mod routes;
 

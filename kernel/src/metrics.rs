@@ -17,6 +17,7 @@ use std::time::Instant;
 
 use kelson_kernel_runtime::watchdog::Watchdog;
 use kelson_model::agent::AgentState;
+use kelson_model::metrics::{self, Definition};
 use kelson_model::pool::PoolSize;
 use kelson_model::report::LoopState;
 use kelson_model::time::WallTime;
@@ -58,7 +59,7 @@ impl std::fmt::Debug for Metrics {
 
 impl Default for Metrics {
     fn default() -> Self {
-        let mut registry = Registry::with_prefix("kelson");
+        let mut registry = Registry::default();
         let instruments = Instruments::new(&mut registry);
         let gauges = Gauges::new(&mut registry);
         Self {
@@ -137,8 +138,8 @@ fn seconds() -> Histogram {
 }
 
 /// Registers a metric and returns it.
-fn register<M: Metric + Clone>(registry: &mut Registry, name: &str, help: &str, metric: M) -> M {
-    registry.register(name, help, metric.clone());
+fn register<M: Metric + Clone>(registry: &mut Registry, definition: Definition, metric: M) -> M {
+    registry.register(definition.name, definition.help, metric.clone());
     metric
 }
 
@@ -146,89 +147,38 @@ impl Instruments {
     fn new(to: &mut Registry) -> Self {
         let family = Family::<Label, Counter>::default;
         Self {
-            entries: register(
-                to,
-                "entries_applied",
-                "Log entries applied, by command",
-                family(),
-            ),
-            apply: register(to, "apply_seconds", "Time to apply an entry", seconds()),
-            log_sync: register(
-                to,
-                "log_write_seconds",
-                "Time to write and sync a batch of records",
-                seconds(),
-            ),
-            proposals: register(
-                to,
-                "proposals",
-                "Commands proposed on this member, by outcome",
-                family(),
-            ),
-            proposal: register(
-                to,
-                "proposal_seconds",
-                "Time from a proposal to its reply, including write, commit and apply",
-                seconds(),
-            ),
-            rounds: register(
-                to,
-                "round_seconds",
-                "Time to plan a scheduling round",
-                seconds(),
-            ),
-            turns: register(to, "turns", "Scheduler turns, by outcome", family()),
-            turn: register(
-                to,
-                "turn_seconds",
-                "Duration of a turn in the sandbox",
-                seconds(),
-            ),
-            dropped_notifications: register(
-                to,
-                "notifications_dropped",
-                "Notifications that this member could not deliver",
-                Counter::default(),
-            ),
-            requests: register(
-                to,
-                "api_requests",
-                "API requests, by route and status",
-                Family::default(),
-            ),
+            entries: register(to, metrics::ENTRIES_APPLIED, family()),
+            apply: register(to, metrics::APPLY_SECONDS, seconds()),
+            log_sync: register(to, metrics::LOG_WRITE_SECONDS, seconds()),
+            proposals: register(to, metrics::PROPOSALS, family()),
+            proposal: register(to, metrics::PROPOSAL_SECONDS, seconds()),
+            rounds: register(to, metrics::ROUND_SECONDS, seconds()),
+            turns: register(to, metrics::TURNS, family()),
+            turn: register(to, metrics::TURN_SECONDS, seconds()),
+            dropped_notifications: register(to, metrics::NOTIFICATIONS_DROPPED, Counter::default()),
+            requests: register(to, metrics::API_REQUESTS, Family::default()),
         }
     }
 }
 
 impl Gauges {
     fn new(to: &mut Registry) -> Self {
-        let mut number = |name: &str, help: &str| register(to, name, help, Number::default());
+        let mut number = |definition: Definition| register(to, definition, Number::default());
         Self {
-            term: number("raft_term", "The term of this member"),
-            leads: number("raft_is_leader", "1 if this member is the leader"),
-            has_quorum: number("raft_has_quorum", "1 if this member reaches a quorum"),
-            applied: number(
-                "raft_applied_index",
-                "The index of the newest applied entry",
-            ),
-            logged: number(
-                "log_written_bytes",
-                "Bytes in the log when it was opened, and all written since",
-            ),
-            sessions: number("agent_sessions", "Agents that are attached to this member"),
-            tasks: number("tasks", "Tasks in the state, including terminated ones"),
-            objects: number("objects", "Objects"),
-            seats: number("seats", "Scheduler seats"),
-            network_problems: number("network_problems", "Problems that proxies report"),
-            resident: number("process_resident_bytes", "Memory of this process"),
-            threads: number("process_threads", "Threads of this process"),
-            agents: register(to, "agents", "Agents, by state", Family::default()),
-            stopped_loops: register(
-                to,
-                "loop_is_stopped",
-                "1 if a kernel loop is late, blocked or has exited",
-                Family::default(),
-            ),
+            term: number(metrics::RAFT_TERM),
+            leads: number(metrics::RAFT_IS_LEADER),
+            has_quorum: number(metrics::RAFT_HAS_QUORUM),
+            applied: number(metrics::RAFT_APPLIED_INDEX),
+            logged: number(metrics::LOG_WRITTEN_BYTES),
+            sessions: number(metrics::AGENT_SESSIONS),
+            tasks: number(metrics::TASKS),
+            objects: number(metrics::OBJECTS),
+            seats: number(metrics::SEATS),
+            network_problems: number(metrics::NETWORK_PROBLEMS),
+            resident: number(metrics::PROCESS_RESIDENT_BYTES),
+            threads: number(metrics::PROCESS_THREADS),
+            agents: register(to, metrics::AGENTS, Family::default()),
+            stopped_loops: register(to, metrics::LOOP_IS_STOPPED, Family::default()),
         }
     }
 

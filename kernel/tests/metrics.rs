@@ -14,6 +14,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use kelson_model::code::Code;
+use kelson_model::metrics;
 use kelson_model::request::Request;
 use kelson_model::source::Fault;
 use kelson_state::Reply;
@@ -59,6 +60,11 @@ fn samples(page: &str) -> BTreeMap<String, f64> {
             Some((name, rest)) => (name, labels(rest.strip_suffix('}').unwrap())),
             None => (sample, BTreeMap::new()),
         };
+        let definition = metrics::find(family).unwrap();
+        assert_eq!(kind, definition.kind.as_str(), "{line}");
+        let defined: BTreeSet<&str> = definition.labels.iter().copied().collect();
+        let found: BTreeSet<&str> = labels.keys().copied().filter(|it| *it != "le").collect();
+        assert_eq!(found, defined, "{line}");
         let bound = labels.get("le");
         let ending = name.strip_prefix(family);
         match (kind, ending.unwrap_or("of another family")) {

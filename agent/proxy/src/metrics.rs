@@ -6,6 +6,7 @@ use std::sync::atomic::Ordering::Relaxed;
 
 use axum::http::header::{CONNECTION, CONTENT_TYPE};
 use axum::routing::get;
+use kelson_model::metrics::{self, Definition};
 use prometheus_client::encoding::prometheus_text;
 use prometheus_client::metrics::counter::ConstCounter;
 use prometheus_client::metrics::gauge::ConstGauge;
@@ -27,35 +28,32 @@ pub(crate) async fn serve(node: Arc<Node>, listener: std::net::TcpListener) -> i
 
 fn render(node: &Node) -> String {
     let (report, catalog) = (node.status().report, &node.catalog);
-    let mut registry = Registry::with_prefix("kelson");
-    let mut gauge = |name: &str, help: &str, value: u64| {
-        registry.register(format!("proxy_{name}"), help, ConstGauge::new(value));
+    let mut registry = Registry::default();
+    let mut gauge = |metric: Definition, value: u64| {
+        registry.register(metric.name, metric.help, ConstGauge::new(value));
     };
     let is_synced = node.is_synced.load(Relaxed).into();
-    gauge(
-        "is_synced",
-        "1 while changes arrive from the kernel",
-        is_synced,
-    );
+    gauge(metrics::PROXY_IS_SYNCED, is_synced);
     let services = catalog.services().len() as u64;
-    gauge("services", "Services in the catalog", services);
+    gauge(metrics::PROXY_SERVICES, services);
     let ejected = catalog.ejections().count() as u64;
-    gauge("ejected_ports", "Ports that fail their probes", ejected);
-    gauge("problems", "Current problems", report.problems.len() as u64);
+    gauge(metrics::PROXY_EJECTED_PORTS, ejected);
+    gauge(metrics::PROXY_PROBLEMS, report.problems.len() as u64);
     let held = catalog.load().held();
-    gauge("held_requests", "Requests that wait for a task", held);
+    gauge(metrics::PROXY_HELD_REQUESTS, held);
 
-    let mut counters = |part: &str, help: &str, totals: &[(&str, u64)]| {
+    let mut counters = |part: &str, totals: &[(&str, u64)]| {
         for (name, value) in totals {
-            let help = format!("{help}: {}", name.replace('_', " "));
-            registry.register(format!("{part}_{name}"), help, ConstCounter::new(*value));
+            let name = format!("kelson_{part}_{name}");
+            let help = metrics::find(&name).map_or("Undocumented", |it| it.help);
+            registry.register(name, help, ConstCounter::new(*value));
         }
     };
-    counters("proxy", "Proxy", &[("firewall_repairs", report.repairs)]);
-    counters("proxy", "Held requests", &catalog.load().counters());
-    counters("dns", "DNS server", &node.dns.counters());
+    counters("proxy", &[("firewall_repairs", report.repairs)]);
+    counters("proxy", &catalog.load().counters());
+    counters("dns", &node.dns.counters());
     if let Some(ingress) = &node.ingress {
-        counters("ingress", "Ingress", &ingress.counters());
+        counters("ingress", &ingress.counters());
     }
 
     let mut page = String::new();

@@ -11,6 +11,7 @@ mod api;
 pub mod code;
 pub mod feature;
 mod gitops;
+pub mod metrics;
 mod network;
 mod nodes;
 mod scheduling;

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::atomic::AtomicU64;
 
 use kelson_model::id::WorkloadId;
+use kelson_model::metrics;
 use kelson_scheduling::autoscale::Evaluation;
 use kelson_state::State;
 use parking_lot::{Mutex, MutexGuard};
@@ -29,27 +30,22 @@ impl AutoscalerMetrics {
     }
 
     pub(super) fn read(&self, state: &State) -> Registry {
-        let mut registry = Registry::with_prefix("kelson_autoscale");
+        let mut registry = Registry::default();
         let (to, latest) = (&mut registry, self.latest().clone());
-        to.register("passes", "Passes of the autoscaler", self.passes.clone());
-        to.register("decisions", "Changes of a count", self.decisions.clone());
-        register(
-            to,
-            "active_workloads",
-            "Workloads that are not idle",
-            Number::default(),
-        )
-        .set(count(latest.len()));
+        register(to, metrics::AUTOSCALE_PASSES, self.passes.clone());
+        register(to, metrics::AUTOSCALE_DECISIONS, self.decisions.clone());
+        register(to, metrics::AUTOSCALE_ACTIVE_WORKLOADS, Number::default())
+            .set(count(latest.len()));
         let [current, min, max, missing, wanted] = [
-            ("tasks", "The count of an autoscaled workload"),
-            ("min_tasks", "Its lower bound"),
-            ("max_tasks", "Its upper bound"),
-            ("metrics_missing", "1 while missing metrics hold its count"),
-            ("wanted_tasks", "The count that a metric calls for"),
+            metrics::AUTOSCALE_TASKS,
+            metrics::AUTOSCALE_MIN_TASKS,
+            metrics::AUTOSCALE_MAX_TASKS,
+            metrics::AUTOSCALE_METRICS_MISSING,
+            metrics::AUTOSCALE_WANTED_TASKS,
         ]
-        .map(|(name, help)| register(to, name, help, Family::<Labels, Number>::default()));
+        .map(|definition| register(to, definition, Family::<Labels, Number>::default()));
         let values = Family::<Labels, Gauge<f64, AtomicU64>>::default();
-        to.register("value", "A metric's total over all tasks", values.clone());
+        register(to, metrics::AUTOSCALE_VALUE, values.clone());
         for (object, scale) in state
             .autoscaled()
             .filter_map(|it| Some((it, it.scale.as_ref()?)))

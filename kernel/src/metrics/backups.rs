@@ -1,5 +1,6 @@
 //! The metrics of backups. They are rebuilt for each scrape, so a removed volume leaves no series.
 
+use kelson_model::metrics::{self, Definition};
 use kelson_state::State;
 use prometheus_client::metrics::family::Family;
 use prometheus_client::registry::Registry;
@@ -9,35 +10,17 @@ use super::{Number, register};
 type Gauges = Family<Vec<(&'static str, String)>, Number>;
 
 pub(super) fn read(state: &State) -> Registry {
-    let mut registry = Registry::with_prefix("kelson");
-    let mut gauge = |name: &str, help: &str| register(&mut registry, name, help, Gauges::default());
-    let failed = gauge(
-        "backup_failed",
-        "Whether the last attempt at a backup failed",
-    );
-    let late = gauge("backup_late", "Whether a scheduled backup is overdue");
-    let time = gauge(
-        "backup_last_success_timestamp_seconds",
-        "Start of the last verified backup; 0 without one",
-    );
-    let duration = gauge(
-        "backup_last_duration_seconds",
-        "Duration of the last verified backup",
-    );
-    let size = gauge("backup_last_size_bytes", "Size of the last verified backup");
-    let restored = gauge(
-        "backup_last_restore_timestamp_seconds",
-        "End of the last successful restore or restore test; 0 without one",
-    );
-    let test_failed = gauge("backup_test_failed", "Whether the last restore test failed");
-    let test_late = gauge(
-        "backup_test_late",
-        "Whether a restore test has waited for too long",
-    );
-    let store_failed = gauge(
-        "backup_store_failed",
-        "Whether a repository cannot be opened or maintained",
-    );
+    let mut registry = Registry::default();
+    let mut gauge = |definition: Definition| register(&mut registry, definition, Gauges::default());
+    let failed = gauge(metrics::BACKUP_FAILED);
+    let late = gauge(metrics::BACKUP_LATE);
+    let time = gauge(metrics::BACKUP_LAST_SUCCESS_TIMESTAMP_SECONDS);
+    let duration = gauge(metrics::BACKUP_LAST_DURATION_SECONDS);
+    let size = gauge(metrics::BACKUP_LAST_SIZE_BYTES);
+    let restored = gauge(metrics::BACKUP_LAST_RESTORE_TIMESTAMP_SECONDS);
+    let test_failed = gauge(metrics::BACKUP_TEST_FAILED);
+    let test_late = gauge(metrics::BACKUP_TEST_LATE);
+    let store_failed = gauge(metrics::BACKUP_STORE_FAILED);
     for (owner, record) in &state.backups {
         let object = vec![
             ("namespace", owner.namespace.to_string()),

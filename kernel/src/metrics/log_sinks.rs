@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use kelson_model::config::SinkStatus;
 use kelson_model::id::AgentId;
+use kelson_model::metrics;
 use parking_lot::{Mutex, MutexGuard};
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
@@ -45,38 +46,24 @@ impl LogSinks {
     }
 
     pub(super) fn read(&self) -> Registry {
-        let mut registry = Registry::with_prefix("kelson");
-        let [failing, pending] = [
-            (
-                "log_sink_failing",
-                "Whether a node cannot ship to a log sink",
-            ),
-            (
-                "log_sink_pending_bytes",
-                "Logs that a sink has not confirmed",
-            ),
-        ]
-        .map(|(name, help)| {
-            register(
-                &mut registry,
-                name,
-                help,
-                Family::<Labels, Number>::default(),
-            )
-        });
+        let mut registry = Registry::default();
+        let [failing, pending] =
+            [metrics::LOG_SINK_FAILING, metrics::LOG_SINK_PENDING_BYTES].map(|definition| {
+                register(
+                    &mut registry,
+                    definition,
+                    Family::<Labels, Number>::default(),
+                )
+            });
         let [sent, dropped, dropped_bytes] = [
-            ("log_sink_sent_records", "Records that a sink has confirmed"),
-            (
-                "log_sink_dropped_records",
-                "Records that a sink will never receive",
-            ),
-            ("log_sink_dropped_bytes", "Size of the dropped records"),
+            metrics::LOG_SINK_SENT_RECORDS,
+            metrics::LOG_SINK_DROPPED_RECORDS,
+            metrics::LOG_SINK_DROPPED_BYTES,
         ]
-        .map(|(name, help)| {
+        .map(|definition| {
             register(
                 &mut registry,
-                name,
-                help,
+                definition,
                 Family::<Labels, Counter>::default(),
             )
         });

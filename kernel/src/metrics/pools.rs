@@ -2,6 +2,7 @@
 
 use std::time::{Duration, Instant};
 
+use kelson_model::metrics;
 use kelson_model::pool::PoolSize;
 use parking_lot::Mutex;
 use prometheus_client::metrics::family::Family;
@@ -66,18 +67,17 @@ impl PoolCache {
 }
 
 pub(super) fn read(sizes: &[PoolSize]) -> Registry {
-    let mut registry = Registry::with_prefix("kelson_pool");
+    let mut registry = Registry::default();
     let [needed, ready, pending, unneeded] = [
-        ("needed_nodes", "The nodes that an AgentPool should have"),
-        ("ready_nodes", "Its agents that are ready"),
-        ("pending_tasks", "The tasks that its new nodes would run"),
-        ("node_unneeded", "1 for each agent that it can do without"),
+        metrics::POOL_NEEDED_NODES,
+        metrics::POOL_READY_NODES,
+        metrics::POOL_PENDING_TASKS,
+        metrics::POOL_NODE_UNNEEDED,
     ]
-    .map(|(name, help)| {
+    .map(|definition| {
         register(
             &mut registry,
-            name,
-            help,
+            definition,
             Family::<Labels, Number>::default(),
         )
     });

@@ -9,6 +9,7 @@ use kelson_model::declared;
 use kelson_model::drift::Severity;
 use kelson_model::history::Outcome;
 use kelson_model::id::{Index, Revision};
+use kelson_model::metrics::{self, Definition};
 use kelson_model::overrides::Order;
 use kelson_model::report::FetchReport;
 use kelson_model::time::WallTime;
@@ -77,11 +78,9 @@ impl Fetches {
     }
 
     fn read(&self, state: &State, to: &mut Registry) {
-        let help = "Time of the last successful fetch of a source";
-        let good = numbers(to, "source_fetched_timestamp_seconds", help);
-        let help = "Failed fetches, by source";
+        let good = numbers(to, metrics::SOURCE_FETCHED_TIMESTAMP_SECONDS);
         let failed = Family::<Label, Counter>::default();
-        let failed = register(to, "source_failed_fetches", help, failed);
+        let failed = register(to, metrics::SOURCE_FAILED_FETCHES, failed);
         let all = self.0.lock().clone();
         for (source, stats) in all.into_iter().filter(|(it, _)| is_fetched(state, it)) {
             if let Some(at) = stats.last_good {
@@ -100,7 +99,7 @@ fn is_fetched(state: &State, source: &str) -> bool {
 
 /// Collects the current metrics.
 pub(super) fn read(scrape: &Scrape<'_>, fetches: &Fetches) -> Registry {
-    let (state, mut registry) = (&scrape.state, Registry::with_prefix("kelson"));
+    let (state, mut registry) = (&scrape.state, Registry::default());
     read_sources(state, scrape.wall, &mut registry);
     read_drift(state, &mut registry);
     // Only the leader fetches. A former leader's values would look like stalled fetches.
@@ -111,18 +110,12 @@ pub(super) fn read(scrape: &Scrape<'_>, fetches: &Fetches) -> Registry {
 }
 
 fn read_sources(state: &State, now: WallTime, to: &mut Registry) {
-    let syncs = numbers(
-        to,
-        "source_sync",
-        "1 for the current sync status of a source",
-    );
-    let healths = numbers(to, "source_health", "1 for the current health of a source");
-    let holds = numbers(to, "source_held", "1 for each hold of a source");
-    let help = "Errors that block part of the newest revision of a source";
-    let faults = numbers(to, "source_faults", help);
-    let overrides = numbers(to, "source_overrides", "Active overrides, by kind");
-    let help = "Time at which the current revision of a source was applied";
-    let applied = numbers(to, "source_applied_timestamp_seconds", help);
+    let syncs = numbers(to, metrics::SOURCE_SYNC);
+    let healths = numbers(to, metrics::SOURCE_HEALTH);
+    let holds = numbers(to, metrics::SOURCE_HELD);
+    let faults = numbers(to, metrics::SOURCE_FAULTS);
+    let overrides = numbers(to, metrics::SOURCE_OVERRIDES);
+    let applied = numbers(to, metrics::SOURCE_APPLIED_TIMESTAMP_SECONDS);
     let since = applied_since(state);
     for (record, sync) in report::sources_with_sync(state, now) {
         let source = ("source", record.name.as_str());
@@ -179,7 +172,7 @@ fn applied_since(state: &State) -> BTreeMap<&str, (&Revision, WallTime)> {
 }
 
 fn read_drift(state: &State, to: &mut Registry) {
-    let drift = numbers(to, "drift_open", "Open drift items, by severity");
+    let drift = numbers(to, metrics::DRIFT_OPEN);
     let open = report::open_drift(state);
     for (severity, name) in [
         (Severity::Low, "low"),
@@ -191,8 +184,8 @@ fn read_drift(state: &State, to: &mut Registry) {
     }
 }
 
-fn numbers(to: &mut Registry, name: &str, help: &str) -> Numbers {
-    register(to, name, help, Numbers::default())
+fn numbers(to: &mut Registry, definition: Definition) -> Numbers {
+    register(to, definition, Numbers::default())
 }
 
 fn set(numbers: &Numbers, labels: &[(&'static str, &str)], number: u64) {

@@ -2,6 +2,7 @@
 
 use std::sync::atomic::AtomicU64;
 
+use kelson_model::metrics::{self, Definition};
 use kelson_model::usage::UsageRow;
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
@@ -13,28 +14,17 @@ use super::{Number, register};
 type PerTask<M> = Family<[(&'static str, String); 6], M>;
 
 pub(super) fn read(rows: &[UsageRow]) -> Registry {
-    let mut registry = Registry::with_prefix("kelson");
+    let mut registry = Registry::default();
     let to = &mut registry;
-    let cpu: PerTask<Counter<f64, AtomicU64>> = register(
-        to,
-        "task_cpu_seconds",
-        "CPU time used by a task",
-        Family::default(),
-    );
-    let cpu_request: PerTask<Gauge<f64, AtomicU64>> = register(
-        to,
-        "task_cpu_request_cores",
-        "CPU request of a task",
-        Family::default(),
-    );
-    let mut gauge = |name: &str, help: &str| register(to, name, help, PerTask::<Number>::default());
-    let memory = gauge("task_memory_bytes", "Working set of a task");
-    let memory_request = gauge("task_memory_request_bytes", "Memory request of a task");
-    let processes = gauge("task_processes", "Processes of a task");
-    let disk = gauge(
-        "task_disk_bytes",
-        "Disk usage of a task, without its volumes",
-    );
+    let cpu: PerTask<Counter<f64, AtomicU64>> =
+        register(to, metrics::TASK_CPU_SECONDS, Family::default());
+    let cpu_request: PerTask<Gauge<f64, AtomicU64>> =
+        register(to, metrics::TASK_CPU_REQUEST_CORES, Family::default());
+    let mut gauge = |definition: Definition| register(to, definition, PerTask::<Number>::default());
+    let memory = gauge(metrics::TASK_MEMORY_BYTES);
+    let memory_request = gauge(metrics::TASK_MEMORY_REQUEST_BYTES);
+    let processes = gauge(metrics::TASK_PROCESSES);
+    let disk = gauge(metrics::TASK_DISK_BYTES);
     for row in rows {
         let labels = [
             ("namespace", row.workload.namespace.to_string()),

@@ -1,6 +1,7 @@
 //! The metrics of workloads and alerts. They are rebuilt for each scrape, so a deleted object
 //! leaves no series.
 
+use kelson_model::metrics;
 use kelson_model::object::ObjectKey;
 use kelson_state::{State, report};
 use prometheus_client::metrics::counter::Counter;
@@ -22,25 +23,23 @@ pub(super) fn labels(key: &ObjectKey, extra: Option<(&'static str, &str)>) -> La
 }
 
 pub(super) fn read(state: &State) -> Registry {
-    let mut registry = Registry::with_prefix("kelson");
+    let mut registry = Registry::default();
     let [health, desired, healthy, firing] = [
-        ("workload_health", "1 for a workload's current health"),
-        ("workload_desired_tasks", "The tasks that it should have"),
-        ("workload_healthy_tasks", "Its healthy tasks"),
-        ("alert_firing", "1 for each alert that is firing"),
+        metrics::WORKLOAD_HEALTH,
+        metrics::WORKLOAD_DESIRED_TASKS,
+        metrics::WORKLOAD_HEALTHY_TASKS,
+        metrics::ALERT_FIRING,
     ]
-    .map(|(name, help)| {
+    .map(|definition| {
         register(
             &mut registry,
-            name,
-            help,
+            definition,
             Family::<Labels, Number>::default(),
         )
     });
     let restarts = register(
         &mut registry,
-        "workload_restarts",
-        "Failures after which a workload's tasks were restarted or replaced",
+        metrics::WORKLOAD_RESTARTS,
         Family::<Labels, Counter>::default(),
     );
     for object in state.objects.values().filter(|it| it.workload.is_some()) {

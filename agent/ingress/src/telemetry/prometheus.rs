@@ -4,9 +4,10 @@ use std::fmt;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
+use kelson_model::metrics::{self, Definition, MetricType};
 use kelson_telemetry::{LATENCY_BOUNDS_MICROS, Outcome};
 use prometheus_client::collector::Collector;
-use prometheus_client::encoding::{DescriptorEncoder, NoLabelSet, prometheus_text};
+use prometheus_client::encoding::{DescriptorEncoder, MetricEncoder, NoLabelSet, prometheus_text};
 use prometheus_client::metrics::MetricType::{Counter, Gauge, Histogram};
 use prometheus_client::registry::Registry;
 
@@ -36,7 +37,7 @@ pub(super) fn render(meters: &[Arc<Meter>]) -> Result<String, fmt::Error> {
     for meter in meters {
         samples.extend(meter.all().into_iter().map(|it| Sample::new(meter, &it)));
     }
-    let (mut registry, mut page) = (Registry::with_prefix("kelson_route"), String::new());
+    let (mut registry, mut page) = (Registry::default(), String::new());
     registry.register_collector(Box::new(Scrape(samples)));
     prometheus_text::encode(&mut page, &registry).map(|()| page)
 }
@@ -61,8 +62,7 @@ impl Sample {
 
 impl Collector for Scrape {
     fn encode(&self, mut page: DescriptorEncoder) -> fmt::Result {
-        let help = "Requests and TCP connections";
-        let mut family = page.encode_descriptor("requests", help, None, Counter)?;
+        let mut family = describe(&mut page, metrics::ROUTE_REQUESTS)?;
         for sample in &self.0 {
             for (outcome, count) in &sample.requests {
                 let labels = (sample.labels.as_slice(), [("outcome", *outcome)]);
@@ -70,26 +70,22 @@ impl Collector for Scrape {
                 metric.encode_counter::<NoLabelSet, _, u64>(count, None)?;
             }
         }
-        let help = "Requests that failed on the serving side";
-        let mut family = page.encode_descriptor("errors", help, None, Counter)?;
+        let mut family = describe(&mut page, metrics::ROUTE_ERRORS)?;
         for sample in &self.0 {
             let mut metric = family.encode_family(&sample.labels)?;
             metric.encode_counter::<NoLabelSet, _, u64>(&sample.errors, None)?;
         }
-        let help = "Failed attempts that were repeated";
-        let mut family = page.encode_descriptor("retries", help, None, Counter)?;
+        let mut family = describe(&mut page, metrics::ROUTE_RETRIES)?;
         for sample in &self.0 {
             let mut metric = family.encode_family(&sample.labels)?;
             metric.encode_counter::<NoLabelSet, _, u64>(&sample.retries, None)?;
         }
-        let help = "Requests in flight and open tunnels";
-        let mut family = page.encode_descriptor("active_requests", help, None, Gauge)?;
+        let mut family = describe(&mut page, metrics::ROUTE_ACTIVE_REQUESTS)?;
         for sample in &self.0 {
             let mut metric = family.encode_family(&sample.labels)?;
             metric.encode_gauge(&sample.active)?;
         }
-        let help = "Time to the response headers";
-        let mut family = page.encode_descriptor("latency_seconds", help, None, Histogram)?;
+        let mut family = describe(&mut page, metrics::ROUTE_LATENCY_SECONDS)?;
         for sample in &self.0 {
             let (sum, count) = (
                 sample.latency_seconds,
@@ -100,6 +96,18 @@ impl Collector for Scrape {
         }
         Ok(())
     }
+}
+
+fn describe<'a>(
+    page: &'a mut DescriptorEncoder<'_>,
+    metric: Definition,
+) -> Result<MetricEncoder<'a>, fmt::Error> {
+    let kind = match metric.kind {
+        MetricType::Counter => Counter,
+        MetricType::Gauge => Gauge,
+        MetricType::Histogram => Histogram,
+    };
+    page.encode_descriptor(metric.name, metric.help, None, kind)
 }
 
 fn seconds(micros: u64) -> f64 {
