@@ -7,7 +7,7 @@ use kelson_model::source::Fault;
 use serde_json::Value;
 use similar::{ChangeTag, TextDiff};
 
-use crate::plan::{FieldChange, Plan, SkipReason, Step, StepKind};
+use crate::plan::{FieldChange, Plan, Step, StepKind};
 
 /// Maximum length of a displayed value, in characters.
 const MAX_VALUE: usize = 48;
@@ -100,7 +100,7 @@ pub fn plan_lines(plan: &Plan, texts: &FileContents) -> Vec<Line> {
 pub fn summary(plan: &Plan) -> String {
     let count = |kind| plan.all_steps().filter(|step| step.kind == kind).count();
     let runs = plan.all_steps().filter(|step| step.is_run()).count();
-    let left = (plan.report.iter()).filter(|line| line.why != SkipReason::WaitsForOthers);
+    let left = (plan.report.iter()).filter(|line| !line.why.is_deferred());
     let moved = count(StepKind::Move);
     let held = plan.steps.iter().filter(|step| step.held.is_some()).count();
     let parts: Vec<String> = [

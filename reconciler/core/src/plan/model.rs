@@ -196,6 +196,11 @@ pub enum SkipReason {
 }
 
 impl SkipReason {
+    /// Whether the object's step is deferred, as opposed to skipped.
+    pub(crate) fn is_deferred(self) -> bool {
+        matches!(self, Self::WaitsForOthers | Self::StepStopped)
+    }
+
     /// The equivalent reason in the source's status.
     pub fn reason(self) -> KeptReason {
         match self {

@@ -6,7 +6,7 @@ use kelson_model::source::{Fault, Held};
 
 use super::verdict::Review;
 use crate::manifest::FRAMEWORK;
-use crate::plan::{ReportLine, SkipReason, Step, StepKind};
+use crate::plan::{ReportLine, Step, StepKind};
 use crate::render::{FileContents, Line, Mark, location_prefix, source_snippet, step_lines};
 
 /// One entry, as diff lines. The first character of each line determines its color.
@@ -53,7 +53,7 @@ pub(super) fn sections(review: Review<'_>) -> Vec<Section<'_>> {
     };
     let (denied, errors) = partition_by_code(review.errors, Code::PolicyDenies);
     let (policy_warnings, warnings) = partition_by_code(review.warnings, Code::PolicyWarns);
-    let is_later = |line: &&ReportLine| line.why == SkipReason::WaitsForOthers;
+    let is_later = |line: &&ReportLine| line.why.is_deferred();
     let (later, skipped): (Vec<_>, Vec<_>) = plan.report.iter().partition(is_later);
     let mut sections = vec![
         section("Errors", errors, |it| diagnostic_entry('-', it)),
