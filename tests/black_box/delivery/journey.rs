@@ -140,6 +140,33 @@ impl Journey {
         })
     }
 
+    /// The preview's container reaches its own Service but not staging's, which still reaches it.
+    fn check_preview_is_isolated(&self) -> Result<()> {
+        let cli = self.sites[EU].cli();
+        let fetch = |client: &str, server: &str| {
+            let domain = Vec::from_iter(server.rsplit('/')).join(".");
+            let url = format!("http://web.{domain}.kelson.internal:8080/");
+            let script = format!("timeout 10 wget -Y off -qO- {url}");
+            cli.run(&["exec", "web", "-n", client, "--", "sh", "-c", &script])
+        };
+        let (preview, staging) = (format!("shop/previews/{OWN}"), "shop/staging");
+        let preview = preview.as_str();
+        for (client, server, page) in [
+            (preview, preview, NEW),
+            (staging, staging, OLD),
+            (staging, preview, NEW),
+        ] {
+            LanCluster::eventually(&format!("{client} reaches {server}"), || {
+                let outcome = fetch(client, server)?;
+                ensure!(outcome.stdout.contains(page), "{outcome}");
+                Ok(())
+            })?;
+        }
+        let denied = fetch(preview, staging)?;
+        ensure!(denied.stderr.contains("Connection refused"), "{denied}");
+        Ok(())
+    }
+
     /// Proposes a change, looks at its preview, and merges it.
     fn preview(&self) -> Result<()> {
         let (eu, name) = (&self.sites[EU], format!("pr-{OWN}"));
@@ -164,6 +191,8 @@ impl Journey {
         self.gitea.set_label(OWN, false);
         until_deleted()?;
         label("a cached image")?;
+        self.check_preview_is_isolated()?;
+        eu.until_serving(&name, NEW)?;
         eu.until_serving("staging", OLD)?;
         let elsewhere = self.sites[US].page(&name)?;
         ensure!(!elsewhere.contains(NEW), "both clusters run the preview");
