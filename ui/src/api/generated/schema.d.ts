@@ -2111,6 +2111,7 @@ export interface components {
         /** @enum {string} */
         ClusterRole: "elsewhere" | "claiming" | "owner" | "leaving";
         ClusterStatus: {
+            deployedBy?: string | null;
             message: string;
             name: string | null;
             role: components["schemas"]["ClusterRole"];
