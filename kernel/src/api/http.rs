@@ -115,6 +115,7 @@ pub(crate) struct QueryParams {
     pub(super) resume: Option<u64>,
     pub(super) kinds: Option<String>,
     pub(super) rows: Option<bool>,
+    pub(super) ownership: Option<bool>,
     pub(super) task: Option<String>,
     pub(super) stream: Option<String>,
     pub(super) tail: Option<u64>,

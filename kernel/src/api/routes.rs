@@ -82,7 +82,7 @@ fn monitoring() -> Vec<Route> {
             .query("since:integer cluster")
             .to(summaries::changes::wait),
         download("/v1/watch", "Stream changed rows", "application/jsonl")
-            .query("kinds namespace name rows:boolean resume:integer cluster")
+            .query("kinds namespace name rows:boolean ownership:boolean resume:integer cluster")
             .to(handlers::streaming::watch_rows),
         get::<Paged<List<view::EventView>>>("/v1/events", "List events")
             .query(CHILDREN)

@@ -11,6 +11,7 @@ use super::watch::WatchFilter;
 pub(super) struct Detail {
     is_brief: bool,
     is_extended: bool,
+    has_ownership: bool,
 }
 
 impl Detail {
@@ -18,6 +19,7 @@ impl Detail {
         Self {
             is_brief: wanted.is_brief,
             is_extended: wanted.is_extended,
+            has_ownership: wanted.is_extended || wanted.has_ownership,
         }
     }
 }
@@ -36,8 +38,11 @@ pub(super) fn source_row(
         (source.held_deletion, source.selection) = (None, None);
     }
     if !detail.is_extended {
-        (source.unfinished, source.soak, source.ownership) = (None, None, None);
+        (source.unfinished, source.soak) = (None, None);
         (source.rolled_back, source.outlook, source.baselines) = Default::default();
+    }
+    if !detail.has_ownership {
+        source.ownership = None;
     }
     source
 }

@@ -118,6 +118,8 @@ pub(crate) struct WatchFilter {
     /// Sends the fields that sources gained in cluster version 5, which clients of version 4
     /// reject.
     pub(crate) is_extended: bool,
+    /// Sends one of those fields, `ownership`.
+    pub(crate) has_ownership: bool,
 }
 
 impl WatchFilter {

@@ -9,6 +9,7 @@ use clap::Args;
 use futures_util::stream::{self, StreamExt as _, TryStreamExt as _};
 use kelson_api_client::{Client, ClientError, WatchBatch};
 use kelson_model::code::Code;
+use kelson_model::feature::Feature;
 use kelson_model::id::Index;
 use kelson_model::object::Namespace;
 use kelson_model::ownership::{ClusterReport, REPORT_PATH};
@@ -286,9 +287,15 @@ pub(crate) async fn observe(client: &Client) -> Result<Mirror> {
 async fn observe_in(client: &Client, namespace: Option<&Namespace>) -> Result<Mirror> {
     const KINDS: [RowKind; 3] = [RowKind::Object, RowKind::Source, RowKind::Framework];
     let mut mirror = Mirror::default();
-    let mut rows = client
-        .watch(&KINDS.map(RowKind::name).join(","), namespace, None)
-        .await?;
+    let kinds = KINDS.map(RowKind::name).join(",");
+    let version = client.cluster_version().await?;
+    // A member of the last release rejects the parameter.
+    let mut rows = if version.is_some_and(|it| Feature::Clusters.is_in(it)) {
+        let ownership = ("ownership", "true");
+        client.watch_filtered(&kinds, namespace, ownership).await?
+    } else {
+        client.watch(&kinds, namespace, None).await?
+    };
     while let Some(batch) = rows.line::<WatchBatch<Option<Box<RawValue>>>>().await? {
         let is_current = batch.current;
         let rows = batch.rows.into_iter().filter_map(|row| {

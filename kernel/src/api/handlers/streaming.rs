@@ -112,6 +112,7 @@ pub(crate) async fn watch_rows(Shared(kernel): Shared<Kernel>, params: QueryPara
         omits_rows: params.rows == Some(false),
         is_brief: false,
         is_extended: false,
+        has_ownership: params.ownership == Some(true),
     };
     let opened = watch::open_watch(&kernel, wanted, token).await;
     let opened = opened.map_err(|error| HttpError::no_leader(error.to_string()))?;
