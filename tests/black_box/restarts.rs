@@ -4,7 +4,7 @@ use kelson_testkit::manifest::service;
 use kelson_testkit::processes::{self, Signal};
 use kelson_testkit::{Dev, Look, TestRepo};
 
-use crate::cluster::{Cluster, DEADLINE};
+use crate::cluster::{Cluster, DEADLINE, file};
 
 #[test]
 fn the_agent_killed_and_back_has_the_same_processes() {
@@ -111,7 +111,10 @@ fn a_killed_shim_costs_no_more_than_its_task() {
 #[test]
 fn dev_killed_in_the_middle_of_a_rollout_finishes_it() {
     let (mut cluster, _) = Cluster::with(&[("web", service("web").instances(3))]);
-    let next = cluster.commit("web", &service("web").instances(3).text("web 2"));
+    // Otherwise the whole rollout can pass between two polls.
+    let slow = service("web").instances(3).text("web 2").yaml();
+    let slow = slow.replace("minHealthyTime: 100ms", "minHealthyTime: 3s");
+    let next = cluster.repo.commit_file(&file("web"), slow, "web").unwrap();
     cluster
         .dev
         .wait_for("the rollout has begun", DEADLINE, |_| {
