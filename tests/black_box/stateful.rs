@@ -14,7 +14,6 @@ use kelson_testkit::{Cli, Look, Members, TestRepo, status, wait_for};
 use serde_json::{Value, json};
 
 use crate::cluster::{DEADLINE, text};
-use crate::frameworks::component;
 
 /// The minimum of writes that are acknowledged before the node fails.
 const WRITES: u64 = 50;
@@ -25,7 +24,7 @@ const PAUSE: Duration = Duration::from_millis(500);
 fn the_scheduler_passes_its_scenarios_and_is_certified_for_production() {
     let home = tempfile::tempdir().unwrap();
     let file = home.path().join("stateful.wasm");
-    std::fs::write(&file, component("kelson-plugin-stateful")).unwrap();
+    std::fs::write(&file, kelson_plugins_bundle::component("stateful").unwrap()).unwrap();
     kelson_testkit::compiled::share_as_cache(home.path()).unwrap();
     let project = programs::workspace().unwrap().join("plugins/stateful");
     let cli = Cli::new(programs::kelson().unwrap(), None, project);
