@@ -8,12 +8,13 @@ archive=$directory/crates-$(cat Cargo.lock Cargo.toml rust-toolchain.toml | sha2
 
 if [ "$1" = restore ] && [ -f "$archive" ] && [ ! -e target/debug ]; then
     echo "not a cold build: third-party crates come from $archive"
-    tar -xf "$archive" || { rm -rf target/debug "$archive" && exit 1; }
+    tar -xf "$archive" || { rm -rf target/debug target/guests "$archive" && exit 1; }
 elif [ "$1" = save ] && [ ! -f "$archive" ]; then
     mkdir -p "$directory"
     rm -f "$directory"/crates-*.tar*
     # Cargo compares modification times, whose fractions only this format keeps.
     tar --format=posix -cf "$archive.part" --exclude='*kelson*' --exclude='xtask-*' \
-        target/debug/{.fingerprint,build} target/debug/deps/{lib*,*.d}
+        target/debug/{.fingerprint,build} target/debug/deps/{lib*,*.d} \
+        target/guests/{guest,*/guest}/{.fingerprint,build,deps}
     mv "$archive.part" "$archive"
 fi
