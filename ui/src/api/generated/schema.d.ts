@@ -8111,6 +8111,7 @@ export interface operations {
                 namespace?: string;
                 name?: string;
                 rows?: boolean;
+                ownership?: boolean;
                 resume?: number;
                 cluster?: string;
             };
