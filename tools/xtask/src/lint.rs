@@ -16,6 +16,8 @@ use crate::{dev_tools, packages, shell};
 const UNCHECKED: &[&str] = &["cjs", "h", "js", "jsx", "mjs", "mts", "ts", "tsx"];
 
 const JAVA_SDK: &str = "sdk/java";
+/// The generated project that downloads the class paths of Java programs.
+const POM: &str = "target/lint-jars.xml";
 
 /// The linters of single-file programs: an extension, a tool and its arguments.
 const PROGRAM_LINTERS: [(&str, &str, &[&str]); 3] = [
@@ -179,25 +181,51 @@ fn program(root: &Path, linter: &mut Command, files: &[&str]) -> Result<()> {
     for file in files {
         source += &std::fs::read_to_string(root.join(file))?;
     }
-    let mut class_path = Vec::new();
-    for artifact in artifacts(&source) {
-        let folder = format!("target/lint-jars/{}", artifact.replace(':', "-"));
-        if !root.join(&folder).exists() {
-            if !shell::has("mvn") && !kelson_testkit::is_ci() {
-                eprintln!("SKIPPED {}: mvn is not installed", files.join(", "));
-                return Ok(());
-            }
-            let mut maven = Command::new("mvn");
-            maven.args(["--batch-mode", "--quiet", "dependency:copy"]);
-            maven.arg(format!("-Dartifact={artifact}"));
-            shell::run(root, maven.arg(format!("-DoutputDirectory={folder}")))?;
+    let artifacts = artifacts(&source);
+    let mut missing = artifacts.clone();
+    missing.retain(|it| !root.join(jar_folder(it)).exists());
+    if !missing.is_empty() {
+        if !shell::has("mvn") && !kelson_testkit::is_ci() {
+            eprintln!("SKIPPED {}: mvn is not installed", files.join(", "));
+            return Ok(());
         }
-        class_path.push(format!("{folder}/*"));
+        download(root, &missing)?;
     }
+    let class_path = Vec::from_iter(artifacts.iter().map(|it| jar_folder(it) + "/*"));
     if !class_path.is_empty() {
         linter.args(["-cp", &class_path.join(":")]);
     }
     shell::run(root, linter.args(files))
+}
+
+fn jar_folder(artifact: &str) -> String {
+    format!("target/lint-jars/{}", artifact.replace(':', "-"))
+}
+
+/// Downloads artifacts in one run of Maven, which takes seconds to start.
+fn download(root: &Path, artifacts: &[&str]) -> Result<()> {
+    let mut items = Vec::new();
+    for artifact in artifacts {
+        let [group, name, version] = Vec::from_iter(artifact.split(':'))[..] else {
+            bail!("{artifact}: expected GROUP:ARTIFACT:VERSION");
+        };
+        items.push(format!(
+            "<artifactItem><groupId>{group}</groupId><artifactId>{name}</artifactId>\
+             <version>{version}</version><outputDirectory>../{}</outputDirectory>\
+             </artifactItem>",
+            jar_folder(artifact)
+        ));
+    }
+    let pom = format!(
+        "<project><modelVersion>4.0.0</modelVersion><groupId>kelson</groupId>\
+         <artifactId>lint</artifactId><version>1</version><build><plugins><plugin>\
+         <artifactId>maven-dependency-plugin</artifactId><configuration>\
+         <artifactItems>{}</artifactItems></configuration></plugin></plugins></build></project>",
+        items.concat()
+    );
+    std::fs::write(root.join(POM), pom)?;
+    let arguments = ["--batch-mode", "--quiet", "--file", POM, "dependency:copy"];
+    shell::run(root, Command::new("mvn").args(arguments))
 }
 
 /// The command of a tool; `None`, with a visible skip, if it is missing outside CI.
