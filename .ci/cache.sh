@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Keeps the compiled third-party crates between runs on one machine. Kelson's own are always built.
+# Keeps third-party crates and JARs between runs on one machine. Kelson's own are always built.
 # Usage, in the repository's root: cache.sh restore|save
 set -euo pipefail
 directory=${KELSON_CI_CACHE-${XDG_CACHE_HOME:-$HOME/.cache}/kelson/ci}
@@ -8,13 +8,13 @@ archive=$directory/crates-$(cat Cargo.lock Cargo.toml rust-toolchain.toml | sha2
 
 if [ "$1" = restore ] && [ -f "$archive" ] && [ ! -e target/debug ]; then
     echo "not a cold build: third-party crates come from $archive"
-    tar -xf "$archive" || { rm -rf target/debug target/guests "$archive" && exit 1; }
+    tar -xf "$archive" || { rm -rf target/{debug,guests,lint-jars} "$archive" && exit 1; }
 elif [ "$1" = save ] && [ ! -f "$archive" ]; then
     mkdir -p "$directory"
     rm -f "$directory"/crates-*.tar*
     # Cargo compares modification times, whose fractions only this format keeps.
     tar --format=posix -cf "$archive.part" --exclude='*kelson*' --exclude='xtask-*' \
         target/debug/{.fingerprint,build} target/debug/deps/{lib*,*.d} \
-        target/guests/{guest,*/guest}/{.fingerprint,build,deps}
+        target/guests/{guest,*/guest}/{.fingerprint,build,deps} target/lint-jars
     mv "$archive.part" "$archive"
 fi
