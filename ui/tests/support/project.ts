@@ -74,14 +74,11 @@ export const test = base.extend<{ project: Project }>({
     const { objects } = await cluster.json<{ objects: Row[] }>("status", "-A");
     // The list is ordered by kind, so an Environment is deleted before its Services.
     for (const row of objects.filter(({ namespace }) => namespace.startsWith(name))) {
-      await cluster.kelson(
-        "drift",
-        "orphans",
-        "--delete",
-        `${row.kind}/${row.name}`,
-        "-n",
-        row.namespace,
-      );
+      const target = [`${row.kind}/${row.name}`, "-n", row.namespace];
+      await cluster.kelson("drift", "orphans", "--delete", ...target).catch((error: Error) => {
+        // A deleted instance of a fleet takes its objects with it.
+        if (!error.message.includes("K0302")) throw error;
+      });
     }
   },
 });
