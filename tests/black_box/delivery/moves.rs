@@ -34,6 +34,11 @@ const LATE: &str = "switching";
 /// A site that fails, and the source's message at which it does.
 type Crash = (usize, &'static str);
 
+/// The GiB of further rows that the first two moves carry, to measure their pause.
+pub(super) fn ballast() -> u64 {
+    std::env::var("KELSON_MOVE_GIB").map_or(0, |it| it.parse().expect("KELSON_MOVE_GIB"))
+}
+
 /// Inserts rows through both ingresses in turn.
 struct Client {
     package: Package,
@@ -78,6 +83,18 @@ impl Client {
         })
     }
 
+    /// Adds a table of the size of [`ballast`], and writes it out.
+    fn add_ballast(&self) -> Result<()> {
+        // A page of 8 KiB holds seven of these rows.
+        let rows = ballast() * 7 * (1 << 17);
+        let create = format!(
+            "create table ballast as \
+             select id, repeat(md5(id::text), 32) from generate_series(1, {rows}) id"
+        );
+        let steps = [create.as_str(), "vacuum analyze ballast", "checkpoint"];
+        steps.iter().try_for_each(|it| self.sql(EU, it).map(drop))
+    }
+
     fn longest_pause(&self) -> Option<Duration> {
         let all = self.acknowledged.lock();
         all.windows(2).map(|it| it[1].1 - it[0].1).max()
@@ -100,11 +117,12 @@ fn write_database(repo: &TestRepo, registry: &Registry, package: &Package) -> Re
         .entrypoint(&["sh", "-ec", ENTRYPOINT])
         .push(registry, "postgres:15")?
         .reference;
+    let size = 512 + ballast() * 3072;
     let db = format!(
         "run: {{image: '{image}'}}, resources: {{cpus: 0.1, memory: 256Mi}}, \
          readiness: {{command: {{command: pg_isready}}, interval: 200ms}}, \
          ports: [{{name: sql, containerPort: 5432}}], update: {{minHealthyTime: 100ms}}, \
-         stop: {{grace: 30s}}, volumes: [{{name: data, size: 512Mi, path: /data}}]"
+         stop: {{grace: 30s}}, volumes: [{{name: data, size: {size}Mi, path: /data}}]"
     );
     let route = "tcp: [{listen: 5432, service: db, port: sql}]";
     let overlay = "bases: [database], namespace: orders";
@@ -158,6 +176,7 @@ pub(super) fn there_and_back(
     sites[EU].until_running(ENVIRONMENT, &assign(repo, EU)?)?;
     let create = "create table if not exists writes (id int primary key)";
     LanCluster::eventually("the table exists", || client.sql(EU, create))?;
+    client.add_ballast()?;
 
     let mut run = || -> Result<()> {
         client.until_writing(&[EU])?;
@@ -171,6 +190,7 @@ pub(super) fn there_and_back(
             size.trim()
         );
 
+        client.sql(EU, "drop table ballast")?;
         client.sql(EU, "copy (select 1) to '/data/db/linger'")?;
         for (to, crash) in [
             (US, (EU, EARLY)),

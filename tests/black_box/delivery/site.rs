@@ -5,10 +5,11 @@ use std::time::Duration;
 
 use anyhow::{Result, ensure};
 use kelson_testkit::containers::{LanCluster, LanHost, Registry};
-use kelson_testkit::{Cli, Members, TestRepo, programs};
+use kelson_testkit::{Cli, Look, Members, TestRepo, programs, wait_for};
 use serde_json::Value;
 
 use super::Gitea;
+use super::moves::ballast;
 use super::relay::relay;
 use crate::cluster::{configure, http_get, text};
 use crate::image_updates::SECRET;
@@ -117,12 +118,16 @@ impl Site {
         test: impl Fn(&Value) -> bool,
     ) -> Result<()> {
         let name = format!("Environment/{name}");
-        LanCluster::eventually(&format!("{name} at {}: {what}", self.address), || {
+        let check = || {
             let status = self.cli().status()?;
             let mut sources = status["sources"].as_array().into_iter().flatten();
             let source = sources.find(|it| text(it, "/name") == name);
             ensure!(source.is_some_and(&test), "{source:?}");
             Ok(())
+        };
+        let what = format!("{name} at {}: {what}", self.address);
+        wait_for(&what, Duration::from_secs(120 * (1 + ballast())), || {
+            Ok(check().map_or_else(|it| Look::NotYet(format!("{it:#}")), Look::Found))
         })
     }
 
