@@ -1,4 +1,4 @@
-// The treaty as lines of JSON (docs/schedulers/scenarios.md), in place of generated/framework.c.
+// The treaty as lines of JSON (sdk/README.md), in place of generated/framework.c.
 // The compiler holds each function to its declaration in generated/framework.h.
 #include <setjmp.h>
 

@@ -1,5 +1,5 @@
 // Plays scenarios against a framework that runs in this process: with a debugger, with coverage,
-// and without a build. docs/schedulers/scenarios.md has the steps, and the protocol.
+// and without a build. docs/schedulers/scenarios.md has the steps, sdk/README.md the protocol.
 
 import { AssertionError } from "node:assert";
 import { readdirSync } from "node:fs";

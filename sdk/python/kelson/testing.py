@@ -51,7 +51,7 @@ class _Trap(BaseException):
 
 
 class _Session:
-    """The client's side of the protocol in `docs/schedulers/scenarios.md`."""
+    """The client's side of the protocol in `sdk/README.md`."""
 
     def __init__(self, framework: Framework, process: "subprocess.Popen[str]") -> None:
         self._framework, self._process = framework, process
