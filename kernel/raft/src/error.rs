@@ -29,7 +29,7 @@ pub enum RaftError {
         holder: Option<u32>,
     },
     /// The identity file does not match its checksum.
-    #[error("{} is damaged; restore the data directory from a copy, or remove the member and add a new one", path.display())]
+    #[error("{} is damaged; replace the member, or restore a backup if it is the only one", path.display())]
     DamagedIdentity {
         /// The identity file.
         path: PathBuf,

@@ -27,7 +27,7 @@ pub enum LogError {
         path: PathBuf,
     },
     /// A segment is corrupt.
-    #[error("the log is damaged: {} at byte {offset}: {detail}; restore the data directory from a copy, or remove the member and add a new one", path.display())]
+    #[error("the log is damaged: {} at byte {offset}: {detail}; replace the member, or restore a backup if it is the only one", path.display())]
     Damaged {
         /// The segment.
         path: PathBuf,
