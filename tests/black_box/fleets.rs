@@ -71,6 +71,31 @@ fn confirm(dev: &Dev, revision: &str, source: &str) {
 }
 
 #[test]
+fn a_wait_right_after_suspending_the_failed_instance_follows_the_rest_of_the_release() {
+    let Cluster { repo, dev } = Cluster::empty();
+    write_app(&repo, BASE, "one");
+    let fleet = "overlay: app, each: {files: \"shops/*.yaml\"}, steps: [{atOnce: 1}]";
+    let fleet = manifest("Environment", "shops", fleet);
+    repo.write("kelson/shops.yaml", fleet).unwrap();
+    for name in ["a", "b"] {
+        repo.write(&format!("shops/{name}.yaml"), "").unwrap();
+    }
+    dev.settle(&repo.commit("two shops").unwrap()).unwrap();
+    wait(&dev, "shops");
+
+    write_app(&repo, BASE, "two");
+    repo.write("shops/a.yaml", "vars: {version: bad}").unwrap();
+    let release = repo.commit("a release").unwrap();
+    until(&dev, &["why", "Environment/shops"], |it| {
+        it.contains("shops-a has failed")
+    });
+    let suspend = ["suspend", "--env", "shops-a", "--reason", "test"];
+    dev.cli().ok(&suspend).unwrap();
+    wait(&dev, "shops");
+    assert_eq!(applied(&dev), [&*release; 2]);
+}
+
+#[test]
 fn a_release_stops_at_a_failed_canary_and_a_fix_reaches_every_instance() {
     let Cluster { repo, dev } = Cluster::empty();
     write_app(&repo, BASE, "one");

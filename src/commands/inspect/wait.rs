@@ -1,6 +1,8 @@
 //! `kelson wait`: waits for one object or all to reach a condition, re-evaluating on every change.
 //! `wait/verdict.rs` evaluates the status, and `wait/progress.rs` prints progress.
 
+#[cfg(test)]
+mod fleet_tests;
 mod fleets;
 mod progress;
 mod sources;

@@ -1,0 +1,80 @@
+//! Tests of a wait for a fleet whose release has stopped.
+#![expect(clippy::unwrap_used, reason = "tests")]
+
+use std::time::Duration;
+
+use kelson_model::object::Namespace;
+use kelson_model::overrides::{Order, Override};
+use kelson_model::principal::Principal;
+use kelson_model::report::StatusReport;
+use kelson_model::time::WallTime;
+use serde_json::{Value, json};
+use tokio::time::Instant;
+
+use super::sources::SourceSelector;
+use super::verdict::{Verdict, WaitCondition, Wanted};
+
+const REVISION: &str = "2222222222222222222222222222222222222222";
+
+/// The verdict for the fleet `shops`, after waiting for some seconds.
+fn verdict(kept: &Value, overrides: &[Override], objects: &[Value], seconds: u64) -> Verdict {
+    let fleet = json!({"name": "Environment/shops", "branch": "main", "observed": REVISION,
+        "applied": REVISION, "sync": "Synced", "health": "Healthy", "errors": [],
+        "isFleet": true, "kept": kept});
+    let instance = json!({"name": "Environment/shops-a", "branch": "main", "observed": REVISION,
+        "applied": REVISION, "sync": "Synced", "errors": [], "overrides": overrides,
+        "instance": {"fleet": "Environment/shops", "revision": REVISION}});
+    let report = json!({"apiVersion": "kelson/v1", "kind": "Status", "index": 1,
+        "source": fleet, "sources": [fleet, instance], "objects": objects});
+    let mut report: StatusReport = serde_json::from_value(report).unwrap();
+    let sources = SourceSelector {
+        named: Some("shops"),
+        namespace: Namespace::default_namespace(),
+        repository: None,
+        is_implied: false,
+        started: Instant::now() - Duration::from_secs(seconds),
+    };
+    let condition = WaitCondition {
+        target: None,
+        what: Wanted::Healthy,
+        revision: Some(REVISION),
+        namespace: None,
+        includes_revision: &|other| other == REVISION,
+    };
+    sources.evaluate(&mut report, &condition).unwrap()
+}
+
+#[test]
+fn a_stop_is_final_only_once_the_fleet_has_had_time_to_see_an_earlier_command() {
+    let object = json!({"kind": "Environment", "namespace": "default", "name": "shops-b"});
+    let kept = json!([{"object": object, "reason": "StepStopped", "message": "it has stopped"}]);
+    let (early, late) = (verdict(&kept, &[], &[], 0), verdict(&kept, &[], &[], 11));
+    assert!(matches!(early, Verdict::Pending(_)), "{early:?}");
+    assert!(matches!(late, Verdict::Failed(_)), "{late:?}");
+}
+
+#[test]
+fn a_failed_instance_does_not_count_once_it_is_suspended() {
+    let degraded = |kind: &str, name: &str, source: &str, rollout: Value| {
+        json!({"kind": kind, "namespace": "default", "name": name, "source": source,
+            "generation": 2, "revision": REVISION, "sync": "Synced", "health": "Degraded",
+            "tasks": {"desired": 1, "running": 1, "healthy": 1}, "rollout": rollout})
+    };
+    let rolled_back = json!({"state": "rolledBack"});
+    let objects = [
+        degraded("Environment", "shops-a", "Environment/shops", Value::Null),
+        degraded("Service", "web", "Environment/shops-a", rolled_back),
+    ];
+    let suspension = Override {
+        order: Order::Suspend(None),
+        by: Principal::new("alice", "cli"),
+        reason: "continue without it".to_owned(),
+        at: WallTime(0),
+        lasts: None,
+        by_team: false,
+    };
+    let failed = verdict(&json!([]), &[], &objects, 0);
+    assert!(matches!(failed, Verdict::Failed(_)), "{failed:?}");
+    let suspended = verdict(&json!([]), &[suspension], &objects, 0);
+    assert_eq!(suspended, Verdict::Satisfied);
+}
