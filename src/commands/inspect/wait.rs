@@ -23,7 +23,7 @@ use kelson_model::report::{ObjectStatus, Standing, StatusReport};
 use kelson_model::view::WaitResult;
 use kelson_reconciler::source::{GitSource, Tip};
 use kelson_reconciler_core::manifest::FRAMEWORK;
-use tokio::time::{Instant, timeout};
+use tokio::time::{Instant, timeout, timeout_at};
 
 use self::progress::{WaitProgress, missing_object_hint, other_branch_hint, why_hint};
 use self::sources::SourceSelector;
@@ -238,6 +238,9 @@ fn contains(repository: Option<&GitSource>, revision: Option<&str>, other: &str)
 /// every second.
 const FRAMEWORK_HOLD_GRACE: Duration = Duration::from_secs(5);
 
+/// How long a source's status may lag behind a fetch, a command or another cluster's status.
+const STATUS_LAG: Duration = Duration::from_secs(10);
+
 /// How often a named source that does not exist is looked for, until it no longer can appear.
 const UNKNOWN_SOURCE_INTERVAL: Duration = Duration::from_secs(1);
 
@@ -318,15 +321,12 @@ async fn watch_until_final(
     let target = condition.target.filter(|_| sources.named.is_none());
     let name = target.map(|it| it.name.as_str());
     let mut held_since: Option<Instant> = None;
-    let mut is_unknown = false;
+    // The times at which the verdict can become final without a change.
+    let mut deadlines: Vec<Instant> = Vec::new();
     loop {
-        // A held framework is re-evaluated even without a change.
         let change = waiting.during(changes.changed());
-        let next = match held_since {
-            Some(since) => {
-                timeout(FRAMEWORK_HOLD_GRACE.saturating_sub(since.elapsed()), change).await
-            }
-            None if is_unknown => timeout(UNKNOWN_SOURCE_INTERVAL, change).await,
+        let next = match std::mem::take(&mut deadlines).into_iter().min() {
+            Some(deadline) => timeout_at(deadline, change).await,
             None => Ok(change.await),
         };
         if !next.unwrap_or(Ok(true))? {
@@ -334,9 +334,13 @@ async fn watch_until_final(
         }
         retry.reset();
         let mut report = fetch_status(client, limit, name).await?;
+        let now = Instant::now();
         let verdict = sources.evaluate(&mut report, condition)?;
+        deadlines.extend(Some(sources.started + STATUS_LAG).filter(|it| *it > now));
         let chosen = report.source.as_ref().filter(|_| sources.named.is_some());
-        is_unknown = chosen.is_some_and(|own| report.sources.iter().all(|it| it.name != own.name));
+        if chosen.is_some_and(|own| report.sources.iter().all(|it| it.name != own.name)) {
+            deadlines.push(now + UNKNOWN_SOURCE_INTERVAL);
+        }
         if !matches!(verdict, Verdict::FrameworkHeld(..)) {
             held_since = None;
         }
@@ -351,6 +355,7 @@ async fn watch_until_final(
                 } else if since.elapsed() >= FRAMEWORK_HOLD_GRACE {
                     return Err(Failure::new(Exit::Refused, why).with_hint(hint).into());
                 }
+                deadlines.push(*since + FRAMEWORK_HOLD_GRACE);
                 waiting.set_reason(why);
             }
             Verdict::Satisfied => return Ok(report),

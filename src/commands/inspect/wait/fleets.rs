@@ -8,17 +8,16 @@ use std::time::Duration;
 
 use kelson_model::declared::source_key;
 use kelson_model::object::Health;
+use kelson_model::overrides::Order;
 use kelson_model::ownership::ClusterRole;
 use kelson_model::reason::KeptReason;
 use kelson_model::report::{InstanceStatus, SourceStatus, StatusReport};
 use kelson_model::source::{Fault, Kept};
 
+use super::STATUS_LAG;
 use super::sources::{SourceSelector, pinned_revision};
 use super::verdict::{Verdict, WaitCondition, Wanted};
 use crate::commands::inspect::status::short_revision;
-
-/// How long a fleet may take to create an instance after its repository has changed.
-const CREATION_TIME: Duration = Duration::from_secs(10);
 
 /// The fleets of a report, by name.
 pub(super) struct Fleets(BTreeMap<String, Fleet>);
@@ -29,6 +28,8 @@ struct Fleet {
     is_foreign: bool,
     /// Whether it has an instance of a file.
     has_files: bool,
+    /// Whether its status reflects the commands from before the wait, such as a suspension.
+    is_current: bool,
 }
 
 impl Fleet {
@@ -55,12 +56,13 @@ impl Fleet {
             false => read.is_none(),
         };
         let fetch = Duration::from_secs(status.fetch_seconds.unwrap_or(0));
-        is_behind || waited < fetch.saturating_add(CREATION_TIME)
+        is_behind || waited < fetch.saturating_add(STATUS_LAG)
     }
 
     /// An instance that the wanted revision does not reach, because its release has stopped.
     fn stopped(&self, condition: &WaitCondition<'_>) -> Option<&Kept> {
-        let counts = condition.what != Wanted::Gone
+        let counts = self.is_current
+            && condition.what != Wanted::Gone
             && self.has_wanted(self.status.observed.as_deref(), condition);
         let mut kept = self.status.kept.iter();
         kept.find(|it| counts && it.reason == KeptReason::StepStopped)
@@ -122,6 +124,7 @@ impl Fleets {
                     is_foreign: selector.is_implied && (is_chosen || !selector.is_local(status)),
                     has_files: (report.sources.iter().filter_map(|it| it.instance.as_ref()))
                         .any(|it| it.fleet == status.name && it.branch.is_none()),
+                    is_current: selector.started.elapsed() >= STATUS_LAG,
                     status: status.clone(),
                 };
                 (status.name.clone(), fleet)
@@ -203,6 +206,22 @@ impl Fleets {
             }
         }
         ignored
+    }
+
+    /// Removes the suspended instances and their objects, since a release continues without them.
+    pub(super) fn remove_suspended(report: &mut StatusReport) {
+        let suspended = report.sources.iter().filter(|source| {
+            let mut orders = source.overrides.iter().map(|it| &it.order);
+            source.instance.is_some() && orders.any(|it| *it == Order::Suspend(None))
+        });
+        let names = BTreeSet::from_iter(suspended.map(|it| it.name.as_str()));
+        let keys = Vec::from_iter(names.iter().copied().filter_map(source_key));
+        report.objects.retain(|it| {
+            let is_instance = keys.iter().any(|key| {
+                it.name == key.name && it.kind == key.kind && it.namespace == key.namespace.as_str()
+            });
+            !is_instance && it.source.as_deref().is_none_or(|it| !names.contains(it))
+        });
     }
 
     /// The verdict if an instance of a fleet has not applied what the fleet has assigned. A final

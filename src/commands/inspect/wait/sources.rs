@@ -63,6 +63,9 @@ impl SourceSelector<'_> {
         if condition.target.is_none() && named.is_none_or(|it| it.instance.is_none()) {
             let ignored = fleets.ignored(report, condition, has_previews);
             (report.objects).retain(|it| it.source.as_ref().is_none_or(|it| !ignored.contains(it)));
+            if condition.what != Wanted::Gone {
+                Fleets::remove_suspended(report);
+            }
         }
         let stop = fleets.stop_reason(named.map(|it| it.name.as_str()), report, condition);
         // The source that declares a fleet would stay pending while an instance has failed.

@@ -641,7 +641,7 @@ fn a_release_that_its_steps_have_stopped_fails_the_wait_for_that_revision() {
             namespace: kelson_model::object::Namespace::default_namespace(),
             repository: None,
             is_implied: false,
-            started: tokio::time::Instant::now(),
+            started: tokio::time::Instant::now() - crate::commands::inspect::wait::STATUS_LAG,
         };
         let question = WaitCondition {
             target: None,
