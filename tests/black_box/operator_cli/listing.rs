@@ -105,6 +105,7 @@ fn objects_tasks_and_agents_are_listed_selected_and_described() {
         ("describe agt_9", 5, "not found"),
         ("describe web.9", 5, "not found"),
         ("describe wbe", 5, "did you mean"),
+        ("wait Service/wbe --timeout 40s", 5, "did you mean"),
         ("events web --since 1h", 0, "default/web"),
         (
             "events --since 2999-01-01T00:00:00Z -o yaml",
