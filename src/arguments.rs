@@ -321,7 +321,9 @@ pub(crate) enum CliCommand {
     /// can list, an unchanged object may count as skipped too.
     ///
     /// It exits with 5 if the revision or a framework upgrade that it needs is held, or if a
-    /// deployment window has frozen the release.
+    /// deployment window has frozen the release. It also exits with 5 for an object that does not
+    /// exist, 10 seconds after every source has had time to fetch and has applied its newest
+    /// commit.
     ///
     /// A newer revision that is held or rejected does not affect a wait for the health of an
     /// applied one, but can make `--for synced` exit with 5 or 1. If a release is frozen while a

@@ -1,6 +1,7 @@
 //! `kelson wait`: waits for one object or all to reach a condition, re-evaluating on every change.
 //! `wait/verdict.rs` evaluates the status, and `wait/progress.rs` prints progress.
 
+mod absence;
 #[cfg(test)]
 mod fleet_tests;
 mod fleets;
@@ -25,7 +26,8 @@ use kelson_reconciler::source::{GitSource, Tip};
 use kelson_reconciler_core::manifest::FRAMEWORK;
 use tokio::time::{Instant, timeout, timeout_at};
 
-use self::progress::{WaitProgress, missing_object_hint, other_branch_hint, why_hint};
+use self::absence::Absence;
+use self::progress::{WaitProgress, as_reason, missing_object, other_branch_hint, why_hint};
 use self::sources::SourceSelector;
 use self::verdict::{Verdict, WaitCondition, Wanted, has_nothing_to_await, rolled_back};
 use crate::commands::gitops::source::object_scope;
@@ -321,6 +323,7 @@ async fn watch_until_final(
     let target = condition.target.filter(|_| sources.named.is_none());
     let name = target.map(|it| it.name.as_str());
     let mut held_since: Option<Instant> = None;
+    let mut absence = Absence::default();
     // The times at which the verdict can become final without a change.
     let mut deadlines: Vec<Instant> = Vec::new();
     loop {
@@ -360,13 +363,23 @@ async fn watch_until_final(
             }
             Verdict::Satisfied => return Ok(report),
             Verdict::Pending(why) => {
-                if name.is_some() && missing_object_hint(&report, condition)?.is_some() {
+                if name.is_some() && missing_object(&report, condition)?.is_some() {
                     let others = status_sample(client, limit).await?.objects.into_iter();
                     let others = others.filter(|it| Some(&*it.name) != name);
                     report.objects.retain(|it| Some(&*it.name) == name);
                     report.objects.extend(others);
                 }
-                let why = missing_object_hint(&report, condition)?.unwrap_or(why);
+                let why = if let Some(missing) = missing_object(&report, condition)? {
+                    let deadline = absence.deadline(&report, condition, (sources.started, now))?;
+                    if deadline.is_some_and(|it| it <= now) {
+                        return Err(missing.into());
+                    }
+                    deadlines.extend(deadline);
+                    as_reason(missing)
+                } else {
+                    absence = Absence::default();
+                    why
+                };
                 let branch = other_branch_hint(&report, condition, sources.repository);
                 waiting.set_reason(format!("{why}{}", branch.unwrap_or_default()));
             }

@@ -178,7 +178,7 @@ pub struct SourceStatus {
     /// Whether it is an Environment with `each`, whose objects are its instances.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_fleet: bool,
-    /// For a fleet of a remote repository: the seconds within which it notices a push.
+    /// For a Source, or a fleet of one: the seconds within which it notices a push.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub fetch_seconds: Option<u64>,
     /// Set if it is an instance of a fleet.

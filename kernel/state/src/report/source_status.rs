@@ -56,7 +56,7 @@ pub(super) fn source_status(
         suspended_with: parent.map(|it| it.name.clone()),
         is_fleet: state.is_fleet(&record.name),
         fetch_seconds: state
-            .fleet_delay(&record.name)
+            .fetch_delay(&record.name)
             .map(|it| it.0.div_ceil(1000)),
         instance: (state.instance(&record.name)).map(|(fleet, instance)| InstanceStatus {
             fleet: fleet.to_owned(),

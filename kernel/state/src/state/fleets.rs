@@ -26,13 +26,17 @@ impl State {
         object.is_some_and(|it| declared::is_fleet(&it.key, &it.spec))
     }
 
-    /// How long a fleet of a remote repository may take to notice a push. With a webhook, that is
-    /// at most the default interval.
-    pub(crate) fn fleet_delay(&self, source: &str) -> Option<Millis> {
-        let parent = self
-            .is_fleet(source)
-            .then(|| self.parent_source(source))??;
-        let git = self.declaration(&parent.name)?.git?;
+    /// How long a Source, or a fleet of one, may take to notice a push. With a webhook, that is at
+    /// most the default interval.
+    pub(crate) fn fetch_delay(&self, source: &str) -> Option<Millis> {
+        let repository = if self.is_fleet(source) {
+            self.parent_source(source)?.name.as_str()
+        } else if declared::source_key(source)?.kind == declared::SOURCE {
+            source
+        } else {
+            return None;
+        };
+        let git = self.declaration(repository)?.git?;
         let interval = git.interval.unwrap_or(Git::DEFAULT_INTERVAL);
         Some(
             match git.webhook.is_some() || git.webhook_secret.is_some() {

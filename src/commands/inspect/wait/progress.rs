@@ -13,6 +13,7 @@ use tokio::time::{Instant, sleep_until};
 
 use super::verdict::{WaitCondition, Wanted};
 use crate::commands::options::lists::keys;
+use crate::exit::Failure;
 use crate::output::{eprint_line, sanitize};
 
 /// The minimum time between lines. It also delays the first, so a short wait prints nothing.
@@ -91,11 +92,11 @@ pub(super) fn why_hint(condition: &WaitCondition<'_>) -> String {
     format!("see `kelson why {name}{place}` for details")
 }
 
-/// Suggests where an object may be, if it is missing although the wanted revision is applied.
-pub(super) fn missing_object_hint(
+/// The error with suggestions, if the object is missing although the wanted revision is applied.
+pub(super) fn missing_object(
     report: &StatusReport,
     condition: &WaitCondition<'_>,
-) -> Result<Option<String>> {
+) -> Result<Option<Failure>> {
     let Some(target) = condition.target.filter(|_| condition.what != Wanted::Gone) else {
         return Ok(None);
     };
@@ -115,9 +116,12 @@ pub(super) fn missing_object_hint(
     if is_kept || exists || !is_applied {
         return Ok(None);
     }
-    let missing = target.not_found(condition.namespace.as_ref(), &keys);
-    let hint = missing.hint.unwrap_or_default();
-    Ok(Some(format!("{}; {hint}", missing.message)))
+    Ok(Some(target.not_found(condition.namespace.as_ref(), &keys)))
+}
+
+/// An error and its hint as a reason for waiting.
+pub(super) fn as_reason(failure: Failure) -> String {
+    format!("{}; {}", failure.message, failure.hint.unwrap_or_default())
 }
 
 /// Names the branches that contain the wanted revision, if the tracked branch does not.
@@ -211,9 +215,8 @@ mod tests {
                 namespace: Some(Namespace::default_namespace()),
                 includes_revision: &|other| other == revision,
             };
-            missing_object_hint(&report(&revision), &condition)
-                .unwrap()
-                .unwrap()
+            let missing = missing_object(&report(&revision), &condition);
+            as_reason(missing.unwrap().unwrap())
         };
         assert!(last_printed("web").contains("did you mean Service shop/web?"));
         assert!(
