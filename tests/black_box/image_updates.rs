@@ -198,7 +198,9 @@ fn a_webhook_commits_a_signed_image_and_a_revert_stays() {
     has_image(dev, &format!("shop:1.5.0@{SIGNED}"));
     assert!(remote.read(OVERLAY).unwrap().contains("\"1.5.0\" # why"));
 
-    // The earlier release is unsigned, but retained.
+    // The earlier release is unsigned, so only git can bring it back, while it is retained.
+    let undo = Vec::from_iter("rollout undo Service/web -n shop --to 1 --yes".split(' '));
+    fails(dev, &undo, 5, "requires a signature");
     remote.git(&["revert", "--no-edit", "HEAD"]).unwrap();
     let reverted = remote.head().unwrap();
     listening.ring();

@@ -6,6 +6,7 @@ use kelson_model::id::{AgentId, Digest};
 use kelson_model::object::ObjectKey;
 use kelson_model::principal::Principal;
 use kelson_model::request::SetField;
+use kelson_model::rollback::UndoRollout;
 use kelson_model::task::{TaskState, TaskStatus};
 use kelson_model::task_security::RUNS_AS_ROOT;
 use kelson_state::assignment::{AssignedAction, assignment, needs_file, secret_of};
@@ -455,4 +456,31 @@ fn an_edit_is_refused_if_its_keys_or_images_have_changed_since_its_signature_che
     assert_eq!(with_nothing_to_verify, None);
     world.serve(&web, json!({"run": {"image": image("c")}}));
     assert!(!is_applied(&mut world, with_nothing_to_verify));
+}
+
+#[test]
+fn an_undo_needs_the_signature_of_an_image_that_no_task_runs_any_more() {
+    let ((mut world, agent), web) = (world(CLUSTER_VERSION), service_in("shop", "web"));
+    let image = |name: &str| format!("{name}@{}", Digest::of(name.as_bytes()));
+    world.serve(&web, json!({"run": {"image": image("unsigned")}}));
+    let task = world.launch(&web, 0, agent);
+    world.report_state(task, TaskState::Running);
+    let pem = "-----BEGIN PUBLIC KEY-----\nAAAA\n-----END PUBLIC KEY-----\n";
+    declare(&mut world, "default", "shop", &json!({"imageKeys": [pem]}));
+    world.serve(&web, json!({"run": {"image": image("signed")}}));
+    let undo = Command::UndoRollout(UndoRollout {
+        object: web.clone(),
+        generation: world.object(&web).generation,
+        release: 0,
+        to: 1,
+        anyway: true,
+        reason: String::new(),
+    });
+    assert_eq!(undo.signature_check(&world.state), None);
+
+    world.report_state(task, TaskState::Failed);
+    let checks = undo.signature_check(&world.state).into_iter();
+    let images = Vec::from_iter(checks.flat_map(|it| it.images).map(|it| it.image));
+    assert_eq!(images, [image("unsigned")]);
+    assert_eq!(world.refused(undo).code, Code::SecurityViolation);
 }
