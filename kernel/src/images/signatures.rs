@@ -1,7 +1,7 @@
 //! Verifies the signatures that namespaces require of their images.
 //!
-//! *Guarantees*: a manual edit adds no unsigned image, whichever client makes it. `apply`
-//! refuses one whose images or keys differ from those that were verified here.
+//! *Guarantees*: a manual edit or an undo adds no unsigned image, whichever client makes it.
+//! `apply` refuses one whose images or keys differ from those that were verified here.
 
 use kelson_model::code::Code;
 use kelson_model::id::Digest;
@@ -43,8 +43,8 @@ impl Kernel {
         digest.ok_or_else(|| Delay::failure(format!("image \"{image}\" has no digest")).into())
     }
 
-    /// Verifies the images that a manual edit adds. Returns the fingerprint of that check, if the
-    /// request needs one.
+    /// Verifies the images that a manual edit or an undo adds. Returns the fingerprint of that
+    /// check, if the request needs one.
     ///
     /// # Errors
     /// An image lacks a required signature, or the registry cannot be asked.
@@ -57,12 +57,16 @@ impl Kernel {
             return Ok(None);
         };
         let files = SecretFiles::new();
+        let hint = match matches!(request, Request::UndoRollout(_)) {
+            true => "nothing was changed; sign that image, or select another release with --to",
+            false => "nothing was changed",
+        };
         for query in &check.images {
             let verified = self.verify_image(&check.namespace, query, &files, &check.rules);
             verified.await.map_err(|failure| Refusal {
                 code: Code::SecurityViolation.into(),
                 message: failure.delay.message,
-                hint: "nothing was changed".to_owned(),
+                hint: hint.to_owned(),
             })?;
         }
         Ok(Some(check.fingerprint()))
@@ -71,10 +75,12 @@ impl Kernel {
     /// The check that a request needs. A caller without the role for it gets `None`, and so cannot
     /// make this member contact a registry; its request is refused later.
     fn authorized_check(&self, who: &Requester, request: &Request) -> Option<SignatureCheck> {
-        let Request::SetField(set) = request else {
-            return None;
+        let request = match request {
+            Request::SetField(set) => Request::SetField(set.clone()),
+            Request::UndoRollout(undo) => Request::UndoRollout(undo.clone()),
+            _ => return None,
         };
-        let (state, command) = (self.state(), Command::from(Request::SetField(set.clone())));
+        let (state, command) = (self.state(), Command::from(request));
         let check = command.signature_check(&state)?;
         let (role, scope) = command.required_role(&state)?;
         self.rules(&state).authorize(who, &[role], &scope).ok()?;
