@@ -204,3 +204,99 @@ async fn run_comments(
     }
     tracing::info!(source = shared.fleet, "comments are no longer written");
 }
+
+#[cfg(test)]
+mod tests {
+    #![expect(clippy::unwrap_used, reason = "tests")]
+    use std::sync::atomic::{AtomicBool, Ordering};
+
+    use kelson_testkit::containers::{MockServer, Response};
+    use serde_json::{Value, json};
+
+    use super::*;
+    use crate::notify::ForgeReceiver;
+
+    /// The request 7 from a fork, in the fields of all forges.
+    fn fork(has_label: bool) -> Value {
+        let (sha, labels) = ("a".repeat(40), Vec::from_iter(has_label.then_some("ok")));
+        json!({
+            "number": 7, "state": "open", "labels": labels,
+            "head": {"sha": sha, "ref": "fix", "repo": {"id": 2}}, "base": {"repo": {"id": 1}},
+            "iid": 7, "sha": sha, "source_branch": "fix",
+            "source_project_id": 2, "target_project_id": 1,
+        })
+    }
+
+    /// Whether the fork is approved after two listings with the same commit, of which the second
+    /// has the label. The forge has one event in the list at `path`.
+    async fn is_approved(kind: &str, path: &'static str, event: Value) -> bool {
+        let has_label = Arc::new(AtomicBool::new(false));
+        let shared = Arc::clone(&has_label);
+        let server = MockServer::start(move |request| {
+            let body = if !request.path.ends_with("&page=1") {
+                json!([])
+            } else if request.path.contains("state=open") {
+                json!([fork(shared.load(Ordering::SeqCst))])
+            } else if request.path.contains(path) {
+                json!([event])
+            } else {
+                return Response::status(404);
+            };
+            Response::ok(body.to_string())
+        });
+        let (server, home) = (server.unwrap(), tempfile::tempdir().unwrap());
+        let (api, directory) = (server.url("/api"), home.path().join("own"));
+        std::fs::create_dir(&directory).unwrap();
+        for (field, value) in [
+            ("forge", kind),
+            ("api", api.as_str()),
+            ("repository", "acme/shop"),
+            ("api-token", "SECRET"),
+            ("sources", "Source/shop"),
+        ] {
+            std::fs::write(directory.join(field), value).unwrap();
+        }
+        let receiver = ForgeReceiver::Named("own".to_owned());
+        let forge = ForgeAccess::new(&home.path().to_owned().into(), receiver, "Source/shop");
+        let names = PreviewComments {
+            fleet: "Environment/pr",
+            label: Some("ok"),
+        };
+        let ((fetches, signal), changed) = (watch::channel(()), Arc::new(Notify::new()));
+        let signals = (signal, Arc::clone(&changed));
+        let feed = PullRequestFeed::start(forge, names, BTreeMap::new(), signals);
+        let listing = || tokio::time::timeout(Duration::from_secs(30), changed.notified());
+        listing().await.unwrap();
+        has_label.store(true, Ordering::SeqCst);
+        fetches.send(()).unwrap();
+        listing().await.unwrap();
+        let listed = feed.status().listed.unwrap().unwrap();
+        listed.get(&7).unwrap().approved.is_some()
+    }
+
+    #[tokio::test]
+    async fn a_label_approves_nothing_if_the_fork_left_and_restored_its_commit_between_listings() {
+        for (kind, path, field, push) in [
+            (
+                "github",
+                "issues/7/events",
+                "event",
+                "head_ref_force_pushed",
+            ),
+            ("gitlab", "merge_requests/7/versions", "state", "collected"),
+            ("gitea", "issues/7/timeline", "type", "pull_push"),
+        ] {
+            let (past, recent) = ("2001-01-01T01:00:00+01:00", "2999-01-01T00:00:00.000Z");
+            for (name, time, expected) in [
+                (push, past, true),
+                (push, recent, false),
+                // Every version of a merge request is a push.
+                ("labeled", recent, kind != "gitlab"),
+            ] {
+                let event = json!({field: name, "created_at": time});
+                let found = is_approved(kind, path, event).await;
+                assert_eq!(found, expected, "{kind} {name} {time}");
+            }
+        }
+    }
+}
