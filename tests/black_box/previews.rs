@@ -226,6 +226,8 @@ impl Scripted {
             let (user, bodies) = (json!({"id": 9}), own.comments.iter());
             let comment = |it| json!({"id": number, "body": it, "user": user, "author": user});
             return ok(bodies.map(comment).collect());
+        } else if line.ends_with("/events") || line.ends_with("/versions") {
+            return ok(json!([]));
         } else if line == edit {
             own.comments.pop()?;
         } else if line != format!("POST {all}") {

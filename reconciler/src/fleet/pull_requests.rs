@@ -4,7 +4,10 @@
 //! webhook. The sync loop reads the last listing, and sets the comments that it wants.
 //!
 //! *Guarantees*: a slow forge delays no pass, and a comment no listing. A selected request leaves
-//! the listing only after the forge has confirmed that it is closed, unlabelled or gone.
+//! the listing only after the forge has confirmed that it is closed, unlabelled or gone. A label
+//! approves no fork for which the forge has recorded a push since the listing before.
+//!
+//! *Assumes*: the forge's clock agrees with this member's.
 //!
 //! *Caveats*: a comment is found by its marker, so a new leader continues to edit it. It does not
 //! know those whose instance is already deleted.
@@ -14,6 +17,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use kelson_backoff::Backoff;
+use kelson_model::time::WallTime;
 use kelson_reconciler_core::fleet::{Candidate, PullRequestSelector};
 use kelson_reconciler_core::review::PreviewComments;
 use parking_lot::Mutex;
@@ -21,6 +25,7 @@ use tokio::sync::{Notify, watch};
 use tokio::task::JoinSet;
 use tokio::time::sleep;
 
+use crate::client::system_time;
 use crate::notify::{DeliveryError, ForgeAccess};
 
 const FIRST_RETRY: Duration = Duration::from_secs(2);
@@ -110,6 +115,25 @@ impl Shared {
         }
     }
 
+    /// Lists the requests and selects among them. `listed_at` is the time of the selector's last
+    /// listing, and stays after a failure.
+    async fn list(
+        &self,
+        selector: &mut PullRequestSelector,
+        selected: &BTreeSet<u64>,
+        listed_at: &mut WallTime,
+    ) -> Result<BTreeMap<u64, Candidate>, DeliveryError> {
+        let open = self.forge.open_requests(selected).await?;
+        let (now, label) = (system_time(), self.label.as_deref());
+        for number in selector.newly_labelled(&open, label) {
+            if self.forge.has_push_after(number, *listed_at).await? {
+                selector.forget(number);
+            }
+        }
+        *listed_at = now;
+        Ok(selector.select(open, label))
+    }
+
     /// Posts a comment, and waits until the next one may follow.
     async fn post(&self, number: u64, text: &str) -> Result<(), DeliveryError> {
         let posted = self.forge.comment(number, text).await;
@@ -151,10 +175,10 @@ async fn run_listings(
     let mut selected: BTreeSet<u64> = live.keys().copied().collect();
     let mut selector = PullRequestSelector::new(live);
     let mut backoff = Backoff::new(FIRST_RETRY, MAX_RETRY);
+    let mut listed_at = WallTime(0);
     loop {
-        let open = shared.forge.open_requests(&selected).await;
-        let (wait, has_failed) = (rate_limit(&open), open.is_err());
-        let listed = open.map(|it| selector.select(it, shared.label.as_deref()));
+        let listed = shared.list(&mut selector, &selected, &mut listed_at).await;
+        let (wait, has_failed) = (rate_limit(&listed), listed.is_err());
         match &listed {
             Ok(listed) => selected = listed.keys().copied().collect(),
             Err(why) => tracing::warn!(source = shared.fleet, %why, "cannot list pull requests"),

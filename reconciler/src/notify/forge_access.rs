@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use kelson_model::time::WallTime;
 use kelson_reconciler_core::fleet::OpenPullRequest;
 use kelson_trust::Fetcher;
 use tokio::sync::OnceCell;
@@ -85,6 +86,17 @@ impl ForgeAccess {
             open.extend(requests.if_open(number).await?.map(|it| (number, it)));
         }
         Ok(open)
+    }
+
+    /// Whether a request may have been pushed to after a time.
+    pub(crate) async fn has_push_after(
+        &self,
+        number: u64,
+        time: WallTime,
+    ) -> Result<bool, DeliveryError> {
+        let requests = self.connect().await?;
+        let found = requests.has_push_after(number, time).await;
+        found.inspect_err(|it| self.on_error(it))
     }
 
     /// Creates or edits the comment with the marker of this one.

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use kelson_model::time::{WallTime, rfc3339};
 use kelson_reconciler_core::fleet::OpenPullRequest;
 use kelson_trust::Fetcher;
 use serde_json::{Value, json};
@@ -15,6 +16,8 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
 const PAGE_SIZE: usize = 100;
 /// Maximum number of open requests.
 const MAX_OPEN: usize = 2000;
+/// Maximum number of pages of a request's events.
+const MAX_EVENT_PAGES: u32 = 20;
 const MAX_URL_CHARS: usize = 300;
 
 /// A pull request, which GitLab calls a merge request.
@@ -114,8 +117,7 @@ impl PullRequests {
             };
             let count = requests.len();
             all.extend(requests);
-            // Gitea silently lowers the size of a page to its configured maximum.
-            if count == 0 || count < PAGE_SIZE && kind != ForgeKind::Gitea {
+            if self.is_last_page(count) {
                 return Ok(all);
             }
         }
@@ -146,6 +148,56 @@ impl PullRequests {
             Some(_) => Ok(Some(self.parse_open(&request))),
             None => Err(Transient("its response has no state".to_owned())),
         }
+    }
+
+    /// Whether a request may have been pushed to after a time. GitHub records only force-pushes,
+    /// but a branch cannot leave a commit and return to it without one.
+    pub(super) async fn has_push_after(
+        &self,
+        number: u64,
+        time: WallTime,
+    ) -> Result<bool, DeliveryError> {
+        let kind = self.forge.kind;
+        let list = match kind {
+            ForgeKind::Github => format!("issues/{number}/events?per_page={PAGE_SIZE}"),
+            ForgeKind::Gitlab => format!("merge_requests/{number}/versions?per_page={PAGE_SIZE}"),
+            ForgeKind::Gitea => {
+                let since = percent_encode(&time.to_string());
+                format!("issues/{number}/timeline?since={since}&limit={PAGE_SIZE}")
+            }
+        };
+        let is_later_push = |event: &Value| {
+            let is_push = match kind {
+                ForgeKind::Github => has_value(event, "/event", "head_ref_force_pushed"),
+                ForgeKind::Gitlab => true,
+                ForgeKind::Gitea => has_value(event, "/type", "pull_push"),
+            };
+            let created = event.get("created_at");
+            let created = created.and_then(|it| rfc3339::deserialize(it).ok());
+            is_push && created.is_none_or(|it| it > time)
+        };
+        for page in 1..=MAX_EVENT_PAGES {
+            let path = format!("{list}&page={page}");
+            let events = match self.session().request("GET", &path, None).await? {
+                Value::Array(events) => events,
+                // That is Gitea's empty timeline.
+                Value::Null => Vec::new(),
+                _ => return Err(Transient("its response is not a list".to_owned())),
+            };
+            if events.iter().any(is_later_push) {
+                return Ok(true);
+            }
+            if self.is_last_page(events.len()) {
+                return Ok(false);
+            }
+        }
+        Ok(true)
+    }
+
+    /// Whether a page with this many items ends its list. Gitea silently lowers the size of a page
+    /// to its configured maximum.
+    fn is_last_page(&self, count: usize) -> bool {
+        count == 0 || count < PAGE_SIZE && self.forge.kind != ForgeKind::Gitea
     }
 
     fn number(&self, request: &Value) -> Result<u64, DeliveryError> {

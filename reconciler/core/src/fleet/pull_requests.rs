@@ -4,6 +4,9 @@
 //! the next with it. A label therefore covers neither a later push, nor a request that was opened
 //! with it. A change of the fleet's label deselects no request that has an instance.
 //!
+//! *Assumes*: the caller has it forget a fork that was pushed to between those listings, since the
+//! fork may have shown another commit while the label was added.
+//!
 //! *Caveats*: listings are not stored, so a label that is added while there is no leader approves
 //! nothing.
 
@@ -85,6 +88,26 @@ impl PullRequestSelector {
             forks: BTreeMap::new(),
             earlier,
         }
+    }
+
+    /// The forks that have got the label since the last listing, and still have its commit.
+    pub fn newly_labelled(
+        &self,
+        open: &BTreeMap<u64, OpenPullRequest>,
+        label: Option<&str>,
+    ) -> Vec<u64> {
+        let labelled = self.forks.iter().filter(|(number, fork)| {
+            open.get(*number).is_some_and(|request| {
+                let has_label = label.is_some_and(|it| request.has_label(it));
+                has_label && !fork.has_label && fork.head == request.head
+            })
+        });
+        labelled.map(|it| *it.0).collect()
+    }
+
+    /// Forgets the last listing of a fork, so that a label in the next one approves nothing.
+    pub fn forget(&mut self, number: u64) {
+        self.forks.remove(&number);
     }
 
     /// Selects the requests with the label or, without one, those that are not from forks. An
