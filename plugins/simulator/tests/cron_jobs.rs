@@ -237,6 +237,15 @@ fn one_without_a_schedule_runs_each_time_that_all_others_have() {
             }
         }
         assert_eq!(world.history("CronJob/c"), ["succeeded"; 2]);
+
+        // A move between clusters reads which runs it has seen, also if they started nothing.
+        let state = &world.cluster.state;
+        let id = |name: &str| state.objects[&key(name)].workload.unwrap().0;
+        let name = format!("of/{}/progress", id("CronJob/c"));
+        let stored = state.seats[&seat("batch")].pairs.get(&name).unwrap();
+        let progress: Value = serde_json::from_slice(stored).unwrap();
+        let observed = json!([[id(CRON), 3], [id("CronJob/b"), 3]]);
+        assert_eq!(progress["observed"], observed);
     });
 }
 

@@ -641,9 +641,18 @@ fn a_cron_job_finishes_its_run_before_the_switch_and_continues_its_schedule_in_t
     eu.site.world.report_state(run, TaskState::Failed);
     eu.propose(stop.clone());
     assert!(!eu.ownership().is_stopped());
-    store_as_scheduler(&mut eu.site.world, "published", &json!({"isBusy": false}));
-    eu.propose(stop);
-    assert!(eu.ownership().is_stopped());
+    // A dependent that has not seen the run yet may be due. The CronJob stands for both.
+    let published = json!({"isBusy": false, "last": {"count": 1}});
+    store_as_scheduler(&mut eu.site.world, "published", &published);
+    let (workload, mut seen) = (eu.site.world.workload(&report()).0, progress.clone());
+    for runs in [0, 1] {
+        let observed = json!([[workload, runs]]);
+        let fields = seen.as_object_mut().unwrap();
+        fields.insert("observed".to_owned(), observed);
+        store_as_scheduler(&mut eu.site.world, "progress", &seen);
+        eu.propose(stop.clone());
+        assert_eq!(eu.ownership().is_stopped(), runs == 1);
+    }
 
     eu.end_stopped_tasks();
     eu.send(us);
