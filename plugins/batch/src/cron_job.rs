@@ -94,6 +94,10 @@ struct Progress {
     schedule: Option<String>,
     /// Per dependency, its ID and the number of its runs that have been handled.
     seen: BTreeMap<String, (u64, u64)>,
+    /// Per dependency, its ID and its number of finished runs at the last pass. A move between
+    /// clusters waits until these are current, because a later run may make this one due.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    observed: Vec<(u64, u64)>,
     /// The last seen `trigger`, or `None` before the first pass.
     trigger: Option<String>,
 }
@@ -288,6 +292,7 @@ impl CronJob {
     ) -> NextRun {
         let (wall, zone) = (pass.work.turn.wall(), &self.time_zone);
         progress.seen.clear();
+        progress.observed.clear();
         if pass.suspended_by().is_some() {
             progress.schedule = None;
             return NextRun::Held(Hold::Suspended);
@@ -374,6 +379,7 @@ impl CronJob {
                 hold = hold.max(Some(Hold::Waits(name.clone())));
             }
         }
+        progress.observed = newest.values().copied().collect();
         if pass.suspended_by().is_some() {
             progress.seen = newest;
             return NextRun::Held(Hold::Suspended);

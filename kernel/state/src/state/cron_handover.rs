@@ -4,11 +4,16 @@
 //! stops the Environment records each schedule's progress, and the target's scheduler starts there.
 //!
 //! *Guarantees*: no run is stopped. A run's tasks are launched no earlier than its cursor is
-//! stored, and never after the stop, so no scheduled time runs in both clusters.
+//! stored, and never after the stop, so no scheduled time runs in both clusters. The stop waits
+//! until each dependent has seen the last runs of its dependencies, so none that is due is skipped.
+//!
+//! *Caveats*: finished runs stay behind, so a dependent that still waits for some of its
+//! dependencies needs a new run of all of them in the target.
 //!
 //! *Assumes*: the stored values below have the names and fields that `plugins/batch` gives them.
 
 use kelson_model::cluster_move::ScheduleProgress;
+use kelson_model::id::WorkloadId;
 use kelson_model::object::ObjectKey;
 use serde::Deserialize;
 
@@ -26,6 +31,19 @@ const PUBLISHED: &str = "published";
 struct Published {
     /// Whether a run is active or queued. It may have no task, such as before a retry.
     is_busy: bool,
+    last: Option<LastRun>,
+}
+
+#[derive(Deserialize)]
+struct LastRun {
+    /// The number of finished runs.
+    count: u64,
+}
+
+#[derive(Deserialize)]
+struct Dependencies {
+    /// The ID of each, and how many of its finished runs the dependent has seen.
+    observed: Vec<(u64, u64)>,
 }
 
 impl State {
@@ -36,12 +54,26 @@ impl State {
         all.filter(move |it| !it.is_removed && it.source.as_deref() == Some(source))
     }
 
-    /// A CronJob of an Environment that has a run in progress.
+    /// Whether a dependency of a CronJob has finished a run since the CronJob's last pass.
+    fn has_unseen_run(&self, object: &Object) -> bool {
+        let finished = |id: u64| {
+            let parent = self.object_of(WorkloadId(id)).filter(|it| !it.is_removed)?;
+            let published: Published = self.scheduler_value(parent, PUBLISHED)?;
+            Some(published.last?.count)
+        };
+        let dependencies = self.scheduler_value::<Dependencies>(object, PROGRESS);
+        let mut observed = dependencies.into_iter().flat_map(|it| it.observed);
+        observed.any(|(id, seen)| finished(id).is_some_and(|count| count > seen))
+    }
+
+    /// A CronJob of an Environment that has a run in progress, or that `after` may have made due.
     pub fn running_cron_job(&self, source: &str) -> Option<ObjectKey> {
         let running = self.cron_jobs_of(source).find(|object| {
             let published = self.scheduler_value::<Published>(object, PUBLISHED);
             let has_task = |id| self.live_tasks_of(id).next().is_some();
-            published.is_some_and(|it| it.is_busy) || object.workload.is_some_and(has_task)
+            published.is_some_and(|it| it.is_busy)
+                || object.workload.is_some_and(has_task)
+                || self.has_unseen_run(object)
         });
         running.map(|it| it.key.clone())
     }
