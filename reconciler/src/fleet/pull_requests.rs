@@ -4,7 +4,10 @@
 //! webhook. The sync loop reads the last listing, and sets the comments that it wants.
 //!
 //! *Guarantees*: a slow forge delays no pass, and a comment no listing. A selected request leaves
-//! the listing only after the forge has confirmed that it is closed, unlabelled or gone.
+//! the listing only after the forge has confirmed that it is closed, unlabelled or gone. A label
+//! approves no fork for which the forge has recorded a push since the listing before.
+//!
+//! *Assumes*: the forge's clock agrees with this member's.
 //!
 //! *Caveats*: a comment is found by its marker, so a new leader continues to edit it. It does not
 //! know those whose instance is already deleted.
@@ -14,6 +17,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use kelson_backoff::Backoff;
+use kelson_model::time::WallTime;
 use kelson_reconciler_core::fleet::{Candidate, PullRequestSelector};
 use kelson_reconciler_core::review::PreviewComments;
 use parking_lot::Mutex;
@@ -21,6 +25,7 @@ use tokio::sync::{Notify, watch};
 use tokio::task::JoinSet;
 use tokio::time::sleep;
 
+use crate::client::system_time;
 use crate::notify::{DeliveryError, ForgeAccess};
 
 const FIRST_RETRY: Duration = Duration::from_secs(2);
@@ -110,6 +115,25 @@ impl Shared {
         }
     }
 
+    /// Lists the requests and selects among them. `listed_at` is the time of the selector's last
+    /// listing, and stays after a failure.
+    async fn list(
+        &self,
+        selector: &mut PullRequestSelector,
+        selected: &BTreeSet<u64>,
+        listed_at: &mut WallTime,
+    ) -> Result<BTreeMap<u64, Candidate>, DeliveryError> {
+        let open = self.forge.open_requests(selected).await?;
+        let (now, label) = (system_time(), self.label.as_deref());
+        for number in selector.newly_labelled(&open, label) {
+            if self.forge.has_push_after(number, *listed_at).await? {
+                selector.forget(number);
+            }
+        }
+        *listed_at = now;
+        Ok(selector.select(open, label))
+    }
+
     /// Posts a comment, and waits until the next one may follow.
     async fn post(&self, number: u64, text: &str) -> Result<(), DeliveryError> {
         let posted = self.forge.comment(number, text).await;
@@ -151,10 +175,10 @@ async fn run_listings(
     let mut selected: BTreeSet<u64> = live.keys().copied().collect();
     let mut selector = PullRequestSelector::new(live);
     let mut backoff = Backoff::new(FIRST_RETRY, MAX_RETRY);
+    let mut listed_at = WallTime(0);
     loop {
-        let open = shared.forge.open_requests(&selected).await;
-        let (wait, has_failed) = (rate_limit(&open), open.is_err());
-        let listed = open.map(|it| selector.select(it, shared.label.as_deref()));
+        let listed = shared.list(&mut selector, &selected, &mut listed_at).await;
+        let (wait, has_failed) = (rate_limit(&listed), listed.is_err());
         match &listed {
             Ok(listed) => selected = listed.keys().copied().collect(),
             Err(why) => tracing::warn!(source = shared.fleet, %why, "cannot list pull requests"),
@@ -203,4 +227,100 @@ async fn run_comments(
         }
     }
     tracing::info!(source = shared.fleet, "comments are no longer written");
+}
+
+#[cfg(test)]
+mod tests {
+    #![expect(clippy::unwrap_used, reason = "tests")]
+    use std::sync::atomic::{AtomicBool, Ordering};
+
+    use kelson_testkit::containers::{MockServer, Response};
+    use serde_json::{Value, json};
+
+    use super::*;
+    use crate::notify::ForgeReceiver;
+
+    /// The request 7 from a fork, in the fields of all forges.
+    fn fork(has_label: bool) -> Value {
+        let (sha, labels) = ("a".repeat(40), Vec::from_iter(has_label.then_some("ok")));
+        json!({
+            "number": 7, "state": "open", "labels": labels,
+            "head": {"sha": sha, "ref": "fix", "repo": {"id": 2}}, "base": {"repo": {"id": 1}},
+            "iid": 7, "sha": sha, "source_branch": "fix",
+            "source_project_id": 2, "target_project_id": 1,
+        })
+    }
+
+    /// Whether the fork is approved after two listings with the same commit, of which the second
+    /// has the label. The forge has one event in the list at `path`.
+    async fn is_approved(kind: &str, path: &'static str, event: Value) -> bool {
+        let has_label = Arc::new(AtomicBool::new(false));
+        let shared = Arc::clone(&has_label);
+        let server = MockServer::start(move |request| {
+            let body = if !request.path.ends_with("&page=1") {
+                json!([])
+            } else if request.path.contains("state=open") {
+                json!([fork(shared.load(Ordering::SeqCst))])
+            } else if request.path.contains(path) {
+                json!([event])
+            } else {
+                return Response::status(404);
+            };
+            Response::ok(body.to_string())
+        });
+        let (server, home) = (server.unwrap(), tempfile::tempdir().unwrap());
+        let (api, directory) = (server.url("/api"), home.path().join("own"));
+        std::fs::create_dir(&directory).unwrap();
+        for (field, value) in [
+            ("forge", kind),
+            ("api", api.as_str()),
+            ("repository", "acme/shop"),
+            ("api-token", "SECRET"),
+            ("sources", "Source/shop"),
+        ] {
+            std::fs::write(directory.join(field), value).unwrap();
+        }
+        let receiver = ForgeReceiver::Named("own".to_owned());
+        let forge = ForgeAccess::new(&home.path().to_owned().into(), receiver, "Source/shop");
+        let names = PreviewComments {
+            fleet: "Environment/pr",
+            label: Some("ok"),
+        };
+        let ((fetches, signal), changed) = (watch::channel(()), Arc::new(Notify::new()));
+        let signals = (signal, Arc::clone(&changed));
+        let feed = PullRequestFeed::start(forge, names, BTreeMap::new(), signals);
+        let listing = || tokio::time::timeout(Duration::from_secs(30), changed.notified());
+        listing().await.unwrap();
+        has_label.store(true, Ordering::SeqCst);
+        fetches.send(()).unwrap();
+        listing().await.unwrap();
+        let listed = feed.status().listed.unwrap().unwrap();
+        listed.get(&7).unwrap().approved.is_some()
+    }
+
+    #[tokio::test]
+    async fn a_label_approves_nothing_if_the_fork_left_and_restored_its_commit_between_listings() {
+        for (kind, path, field, push) in [
+            (
+                "github",
+                "issues/7/events",
+                "event",
+                "head_ref_force_pushed",
+            ),
+            ("gitlab", "merge_requests/7/versions", "state", "collected"),
+            ("gitea", "issues/7/timeline", "type", "pull_push"),
+        ] {
+            let (past, recent) = ("2001-01-01T01:00:00+01:00", "2999-01-01T00:00:00.000Z");
+            for (name, time, expected) in [
+                (push, past, true),
+                (push, recent, false),
+                // Every version of a merge request is a push.
+                ("labeled", recent, kind != "gitlab"),
+            ] {
+                let event = json!({field: name, "created_at": time});
+                let found = is_approved(kind, path, event).await;
+                assert_eq!(found, expected, "{kind} {name} {time}");
+            }
+        }
+    }
 }
