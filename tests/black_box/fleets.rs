@@ -9,7 +9,7 @@ use serde_json::Value;
 use crate::cluster::{Cluster, DEADLINE, text};
 
 /// A Service that exits if its version is `bad`.
-const BASE: &str = r#"apiVersion: kelson/v1
+pub(crate) const BASE: &str = r#"apiVersion: kelson/v1
 kind: Service
 metadata: {name: web}
 spec:
@@ -17,13 +17,13 @@ spec:
   resources: {cpus: 0.01, memory: 16Mi}
   update: {minHealthyTime: 300ms, progressDeadline: 10s}
 "#;
-const VOLUME: &str = "  volumes: [{name: data, size: 1Mi, path: data}]\n";
+pub(crate) const VOLUME: &str = "  volumes: [{name: data, size: 1Mi, path: data}]\n";
 
-fn manifest(kind: &str, name: &str, spec: &str) -> String {
+pub(crate) fn manifest(kind: &str, name: &str, spec: &str) -> String {
     format!("apiVersion: kelson/v1\nkind: {kind}\nmetadata: {{name: {name}}}\nspec: {{{spec}}}\n")
 }
 
-fn write_app(repo: &TestRepo, base: &str, version: &str) {
+pub(crate) fn write_app(repo: &TestRepo, base: &str, version: &str) {
     repo.write("kelson/base/web.yaml", base).unwrap();
     let spec = format!("bases: [base], vars: {{version: {version}}}");
     repo.write("kelson/app.yaml", manifest("Overlay", "app", &spec))
@@ -31,7 +31,7 @@ fn write_app(repo: &TestRepo, base: &str, version: &str) {
 }
 
 /// The sources whose names begin with `Environment/PREFIX-`, by the rest of their names.
-fn instances(dev: &Dev, prefix: &str) -> BTreeMap<String, Value> {
+pub(crate) fn instances(dev: &Dev, prefix: &str) -> BTreeMap<String, Value> {
     let status = dev.cli().status().unwrap();
     let prefix = format!("Environment/{prefix}-");
     let sources = status["sources"].as_array().into_iter().flatten();
@@ -41,18 +41,18 @@ fn instances(dev: &Dev, prefix: &str) -> BTreeMap<String, Value> {
         .collect()
 }
 
-fn applied(dev: &Dev) -> Vec<String> {
+pub(crate) fn applied(dev: &Dev) -> Vec<String> {
     let all = instances(dev, "shops").into_values();
     all.map(|it| text(&it, "/applied").to_owned()).collect()
 }
 
-fn wait(dev: &Dev, environment: &str) {
+pub(crate) fn wait(dev: &Dev, environment: &str) {
     let arguments = ["wait", "--env", environment, "--timeout", "2m"];
     dev.cli().ok(&arguments).unwrap();
 }
 
 /// Waits until a command's output passes a check.
-fn until(dev: &Dev, arguments: &[&str], is_done: impl Fn(&str) -> bool) {
+pub(crate) fn until(dev: &Dev, arguments: &[&str], is_done: impl Fn(&str) -> bool) {
     let look = |cli: &Cli| {
         let output = cli.ok(arguments)?;
         Ok(match is_done(&output) {
@@ -63,7 +63,7 @@ fn until(dev: &Dev, arguments: &[&str], is_done: impl Fn(&str) -> bool) {
     dev.wait_for(&arguments.join(" "), DEADLINE, look).unwrap();
 }
 
-fn confirm(dev: &Dev, revision: &str, source: &str) {
+pub(crate) fn confirm(dev: &Dev, revision: &str, source: &str) {
     until(dev, &["status"], |it| it.contains("kelson confirm"));
     dev.cli()
         .ok(&["confirm", revision, "--source", source])
