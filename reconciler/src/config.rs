@@ -6,7 +6,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use kelson_model::config::ReceiverFailure;
-use kelson_model::id::Revision;
+use kelson_model::id::{Digest, Revision};
+use kelson_model::object::ObjectKey;
 use kelson_model::prune_guard;
 use kelson_model::quantity::Millis;
 use kelson_model::source::Fault;
@@ -77,6 +78,10 @@ pub type OnHeartbeat = Arc<dyn Fn(&str, Duration) + Send + Sync>;
 /// Reports whether a source has applied a revision, within the kernel's retained history.
 pub type HasApplied = Arc<dyn Fn(&Revision) -> bool + Send + Sync>;
 
+/// Reports whether the Environment of an instance has had a content digest, within its retained
+/// generations.
+pub type HadContent = Arc<dyn Fn(&ObjectKey, &Digest) -> bool + Send + Sync>;
+
 /// The image updater's warnings, by source.
 pub type ImageWarnings = watch::Receiver<BTreeMap<String, Vec<Fault>>>;
 
@@ -91,6 +96,8 @@ pub struct ReconcilerHooks {
     pub on_heartbeat: OnHeartbeat,
     /// Used if a mirror lacks the applied commit, so that git cannot determine ancestry.
     pub has_applied: HasApplied,
+    /// Decides which instances skip the steps in a rollback of their fleet.
+    pub had_content: HadContent,
     /// Resolves tags and starts downloads.
     pub images: Arc<dyn ImagePort>,
     /// Finds changes to the immutable options of a package.
@@ -108,6 +115,7 @@ impl Default for ReconcilerHooks {
             on_note: Arc::new(|_| {}),
             on_heartbeat: Arc::new(|_, _| {}),
             has_applied: Arc::new(|_| false),
+            had_content: Arc::new(|_, _| false),
             images: Arc::new(Offline),
             compare_options: |_, _| Vec::new(),
             receiver_failures: watch::channel(Vec::new()).1,

@@ -50,7 +50,9 @@ mod sync;
 mod tests;
 
 pub use apply::size_limits::may_omit_kept;
-pub use config::{HasApplied, ImageWarnings, OnHeartbeat, ReconcilerConfig, ReconcilerHooks};
+pub use config::{
+    HadContent, HasApplied, ImageWarnings, OnHeartbeat, ReconcilerConfig, ReconcilerHooks,
+};
 pub use credential_store::{ClusterConfig, CredentialStore};
 pub use dry_run::checker::ManifestChecker;
 pub use dry_run::error::PlanError;

@@ -3,7 +3,9 @@
 //! Commits that only scale do not count as a change. The target is the revision before it.
 //! An older one is chosen only if an object of that change had failed there too; failures of other
 //! objects do not matter. No repository is read, so a rollback can be planned while the forge or a
-//! registry is down.
+//! registry is down. A fleet with `steps` returns only to a release that has completed.
+
+mod fleet;
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -206,6 +208,9 @@ pub(super) fn plan(state: &State, source: &str) -> Option<WithWarnings<RollbackT
         .unwrap_or(start);
     let start = if start > 0 { start } else { position };
     let target = newest_working(state, stack.get(..start)?, last).or(start.checked_sub(1))?;
+    let instances = fleet::instances(state, source);
+    let preferred = target;
+    let target = fleet::newest_complete(state, source, &instances, &stack, preferred)?;
     let undone = stack.get(target + 1..)?;
     let mut by_object: BTreeMap<&ObjectKey, Vec<&Change>> = BTreeMap::new();
     for change in undone.iter().flat_map(|it| &it.changes) {
@@ -224,8 +229,13 @@ pub(super) fn plan(state: &State, source: &str) -> Option<WithWarnings<RollbackT
     let rescaled = scaled.into_iter().map(|key| {
         format!("this also undoes the later scaling of {key}; `kelson rollout undo` keeps counts")
     });
-    let warnings = ended.chain(rescaled).collect();
-    let plan = RollbackTarget {
+    let skipped = stack.get(target + 1..=preferred)?.iter();
+    let skipped = skipped.filter(|it| !it.changes.is_empty()).map(|it| {
+        let revision = it.revision.short();
+        format!("this also undoes {revision}, whose release did not complete")
+    });
+    let warnings = ended.chain(rescaled).chain(skipped).collect();
+    let mut plan = RollbackTarget {
         revision: Some(stack.get(target)?.revision.clone()),
         undoes: Some(last.revision.clone()),
         needs_confirmation: omitted > last.omitted
@@ -233,6 +243,7 @@ pub(super) fn plan(state: &State, source: &str) -> Option<WithWarnings<RollbackT
         changes,
         omitted,
     };
+    fleet::describe(state, source, &instances, stack.get(..=target)?, &mut plan);
     Some(WithWarnings { plan, warnings })
 }
 

@@ -9,9 +9,10 @@ use futures_util::future::BoxFuture;
 use kelson_kernel::Kernel as Member;
 use kelson_kernel::leader::{LeaderLoopResult, LeaderTerm};
 use kelson_model::config::{ConfigKind, ConfigValues};
-use kelson_model::declared::{self, ENVIRONMENT, Git, SOURCE, SourceSpec};
+use kelson_model::declared::{self, ENVIRONMENT, Git, Instance, SOURCE, SourceSpec};
 use kelson_model::history::Happening;
 use kelson_model::id::{Digest, Revision};
+use kelson_model::object::ObjectKey;
 use kelson_model::principal::Principal;
 use kelson_model::request::{AskFetch, Request};
 use kelson_model::secret::SecretName;
@@ -278,10 +279,26 @@ fn source_hooks(member: &Member, source: &str, warn: fn(String)) -> ReconcilerHo
         .watchdog()
         .register_transient(&format!("source {source}"));
     let (kernel, source) = (member.clone(), source.to_owned());
+    let reader = member.clone();
     ReconcilerHooks {
+        had_content: Arc::new(move |key: &ObjectKey, content: &Digest| {
+            had_content(&reader.state(), key, content)
+        }),
         has_applied: Arc::new(move |it: &Revision| kernel.state().has_applied(&source, it)),
         ..hooks(member, watchdog, warn)
     }
+}
+
+fn had_content(state: &State, key: &ObjectKey, content: &Digest) -> bool {
+    let generations = state
+        .objects
+        .get(key)
+        .into_iter()
+        .flat_map(|it| &it.history);
+    let mut contents = generations
+        .rev()
+        .filter_map(|it| Instance::of(key, &it.spec)?.content);
+    contents.any(|it| it == *content)
 }
 
 pub(super) fn declarations(state: &State) -> Declarations {

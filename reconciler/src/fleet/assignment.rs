@@ -27,6 +27,17 @@ struct Known {
     changed: u64,
 }
 
+/// The revisions that instances must leave for that of their fleet.
+#[derive(Default)]
+pub(crate) struct Departures {
+    /// Those that are not in its history.
+    pub(crate) lost: BTreeSet<Revision>,
+    /// Those of them that a pin goes back from. Their instances run no hooks.
+    pub(crate) undone: BTreeSet<Revision>,
+    /// Whether the fleet itself goes back, so that an instance it creates again runs none either.
+    pub(crate) is_rollback: bool,
+}
+
 /// Assigns revisions at a cost proportional to the changed instances, apart from one lookup each.
 #[derive(Default)]
 pub(crate) struct Assigner {
@@ -42,13 +53,12 @@ impl Assigner {
     }
 
     /// Assigns the revision of `desired` to the instances that it changes, and to those whose own
-    /// is in `lost`.
+    /// is lost.
     pub(crate) fn assign(
         &mut self,
         desired: &DesiredState,
         mirror: &Mirror,
-        lost: &BTreeSet<Revision>,
-        is_rollback: bool,
+        departures: &Departures,
     ) -> DesiredState {
         self.count += 1;
         let templates = &desired.loaded.objects;
@@ -76,8 +86,11 @@ impl Assigner {
             let live = mirror.instance(&known.source).map(|it| &it.instance);
             let kept = live.filter(|it| it.content == known.content);
             let kept = kept.and_then(|it| Some((it.revision.as_ref()?, it.rollback)));
-            let new = desired.revision.as_ref().map(|it| (it, is_rollback));
-            let wanted = kept.filter(|it| !lost.contains(it.0)).or(new);
+            let current = live.and_then(|it| it.revision.as_ref());
+            let goes_back =
+                current.map_or(departures.is_rollback, |it| departures.undone.contains(it));
+            let new = desired.revision.as_ref().map(|it| (it, goes_back));
+            let wanted = kept.filter(|it| !departures.lost.contains(it.0)).or(new);
             if let Some((revision, rollback)) = wanted
                 && known.revision.as_ref().map(|it| (&it.0, it.1)) != wanted
             {
@@ -98,7 +111,7 @@ impl Assigner {
 
 /// The desired state of a fleet in a dry run, which leaves its branches as they are.
 pub(crate) fn predicted(desired: &DesiredState, source: &str, mirror: &Mirror) -> DesiredState {
-    let mut desired = Assigner::default().assign(desired, mirror, &BTreeSet::new(), false);
+    let mut desired = Assigner::default().assign(desired, mirror, &Departures::default());
     if mirror.fleet(source).is_some_and(|it| it.files().is_none()) {
         let rows = mirror.instances_of(source);
         let live = rows.filter_map(|(_, it)| mirror.objects().get(&it.key));

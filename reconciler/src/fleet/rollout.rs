@@ -84,12 +84,13 @@ impl Rollout {
     }
 
     /// Defers the updates that must wait. New instances never do, because they have nothing to
-    /// break. Returns when a soak ends.
+    /// break, and neither do those that a rollback restores. Returns when a soak ends.
     pub(crate) fn defer(
         &mut self,
         plan: &mut Plan,
         (fleet, assigner): (&Fleet, &Assigner),
         (loaded, mirror): (&LoadedCommit, &Mirror),
+        is_restored: impl Fn(&ObjectKey) -> bool,
         now: WallTime,
     ) -> Option<WallTime> {
         let is_update = |it: &Step| it.kind == StepKind::Update && !it.is_drift;
@@ -124,13 +125,16 @@ impl Rollout {
         let unknown = self.unknown_instance().unwrap_or_default();
         for step in std::mem::take(&mut plan.steps) {
             let why = result.waiting.get(step.object.name.as_str());
-            let Some(message) = why.filter(|_| is_update(&step)) else {
+            let Some(message) = why.filter(|_| is_update(&step) && !is_restored(&step.object))
+            else {
                 plan.steps.push(step);
                 continue;
             };
+            let is_stopped = result.stopped.contains(step.object.name.as_str());
+            plan.is_stuck |= is_stopped;
             plan.report.push(ReportLine {
                 object: step.object.clone(),
-                why: match result.stopped.contains(step.object.name.as_str()) {
+                why: match is_stopped {
                     true => SkipReason::StepStopped,
                     false => SkipReason::WaitsForOthers,
                 },
@@ -139,7 +143,6 @@ impl Rollout {
             plan.later.push(step);
         }
         plan.report.sort();
-        plan.is_stuck |= !result.stopped.is_empty();
         result.wake
     }
 

@@ -36,7 +36,7 @@ use crate::apply::source_status::{StatusReporter, StatusUpdate, source_diagnosti
 use crate::apply::submit::Submitter;
 use crate::baseline::Baselines;
 use crate::client::KernelPort;
-use crate::config::{ReconcilerConfig, ReconcilerHooks};
+use crate::config::{HadContent, ReconcilerConfig, ReconcilerHooks};
 use crate::images::downloads::Images;
 use crate::images::tag_watch::TagWatch;
 use crate::load::desired::DesiredState;
@@ -75,6 +75,7 @@ pub(crate) struct Reconciler {
     baselines: Baselines,
     /// Set for an Environment with `each`.
     fleet: Option<FleetState>,
+    had_content: HadContent,
     revisions: RevisionStore,
     images: Images,
     tags: TagWatch,
@@ -130,6 +131,7 @@ impl Reconciler {
             selection: None,
             tip: None,
             fleet: None,
+            had_content: Arc::clone(&hooks.had_content),
             selector: TargetSelector::new(Arc::clone(&git), upstream),
             health: HealthReporter::default(),
             awaits_health: false,

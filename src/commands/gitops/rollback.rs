@@ -196,7 +196,16 @@ pub(crate) fn render_fields(fields: &[RestoredField]) -> String {
             format!("{:.200}", it.to_string())
         })
     };
+    let commit = |value: &Option<Value>| {
+        let revision = value
+            .as_ref()
+            .and_then(|it| it.as_str()?.parse::<Revision>().ok());
+        revision.map_or_else(|| show(value), |it| it.short().to_owned())
+    };
     let line = |it: &RestoredField| match it.before == it.after {
+        false if it.path == "/spec/instance/revision" => {
+            format!("commit {} -> {}", commit(&it.before), commit(&it.after))
+        }
         true => it.path.clone(),
         false => format!("{}: {} -> {}", it.path, show(&it.before), show(&it.after)),
     };

@@ -3,7 +3,9 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use kelson_model::declared::Instance;
 use kelson_model::id::Revision;
+use kelson_model::object::ObjectKey;
 use kelson_model::quantity::Millis;
 use kelson_model::source::SourceRecord;
 use kelson_model::time::WallTime;
@@ -12,7 +14,7 @@ use kelson_reconciler_core::plan::Plan;
 
 use super::{Reconciler, rollback};
 use crate::fleet::ancestry::Ancestry;
-use crate::fleet::assignment::Assigner;
+use crate::fleet::assignment::{Assigner, Departures};
 use crate::fleet::branches::BranchList;
 use crate::fleet::rollout::Rollout;
 use crate::load::desired::DesiredState;
@@ -100,7 +102,8 @@ impl Reconciler {
             }
             return Ok(Arc::new(desired));
         }
-        let is_rollback = record.pinned(now).is_some()
+        let is_pinned = record.pinned(now).is_some();
+        let is_rollback = is_pinned
             && rollback::lineage(&self.git, &revision, record, mirror).await? == Lineage::Rollback;
         let is_same =
             |it: &&Assignment| Arc::ptr_eq(&it.loaded, &loaded) && it.is_rollback == is_rollback;
@@ -114,11 +117,18 @@ impl Reconciler {
         let (git, mut ancestry) = (Arc::clone(&self.git), std::mem::take(&mut state.ancestry));
         let search = blocking(move || {
             let lost = ancestry.lost(live, &revision, |old, new| git.is_ancestor(old, new).ok());
-            (ancestry, lost)
+            let is_undone =
+                |it: &&Revision| is_pinned && git.is_ancestor(&revision, it).unwrap_or(false);
+            let departures = Departures {
+                undone: lost.iter().filter(is_undone).cloned().collect(),
+                lost,
+                is_rollback,
+            };
+            (ancestry, departures)
         });
-        let (ancestry, lost) = search.await?;
+        let (ancestry, departures) = search.await?;
         state.ancestry = ancestry;
-        let assigned = Arc::new(state.assigner.assign(&loaded, mirror, &lost, is_rollback));
+        let assigned = Arc::new(state.assigner.assign(&loaded, mirror, &departures));
         state.assignments.truncate(MAX_ASSIGNMENTS - 1);
         let assignment = Assignment {
             loaded,
@@ -129,7 +139,8 @@ impl Reconciler {
         Ok(assigned)
     }
 
-    /// Defers the updates that a fleet's steps do not allow yet. A rollback skips the steps.
+    /// Defers the updates that a fleet's steps do not allow yet. In a rollback, an instance skips
+    /// them if it goes back to content that it has had.
     pub(super) fn follow_steps(
         &mut self,
         plan: &mut Plan,
@@ -137,14 +148,24 @@ impl Reconciler {
         lineage: Lineage,
         now: WallTime,
     ) {
-        let Some(state) = self.fleet.as_mut().filter(|_| lineage != Lineage::Rollback) else {
+        let Some(state) = self.fleet.as_mut() else {
             return;
+        };
+        let had_content = &self.had_content;
+        let is_restored = |key: &ObjectKey| {
+            let object = desired
+                .loaded
+                .object(key)
+                .filter(|_| lineage == Lineage::Rollback);
+            let instance = object.and_then(|it| Instance::of(key, &it.desired.spec));
+            let content = instance.filter(|it| it.rollback).and_then(|it| it.content);
+            content.is_some_and(|it| had_content(key, &it))
         };
         let (fleet, rows) = (
             (&state.fleet, &state.assigner),
             (&desired.loaded, &self.mirror),
         );
-        if let Some(soaked) = state.rollout.defer(plan, fleet, rows, now) {
+        if let Some(soaked) = state.rollout.defer(plan, fleet, rows, is_restored, now) {
             self.selector.wake_at(soaked);
         }
     }
