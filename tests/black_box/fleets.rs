@@ -165,7 +165,9 @@ fn an_instance_with_data_is_deleted_only_after_confirmation() {
     let plan = dev.cli().ok(&["plan"]).unwrap();
     assert!(plan.contains("shops-a"), "{plan}");
     let empty = repo.commit("no shop").unwrap();
-    until(&dev, &["status"], |it| it.contains("has lost its file"));
+    until(&dev, &["status"], |it| {
+        it.contains("shops-a has lost its file")
+    });
     assert_eq!(
         dev.cli()
             .ok(&["tasks", "-A"])
@@ -182,6 +184,31 @@ fn an_instance_with_data_is_deleted_only_after_confirmation() {
             .unwrap()
             .contains("shops/a")
     );
+}
+
+#[test]
+fn renaming_a_fleet_is_held_and_then_removes_its_instances() {
+    let Cluster { repo, dev } = Cluster::empty();
+    write_app(&repo, &[BASE, VOLUME].concat(), "one");
+    let spec = "overlay: app, each: {files: \"shops/*.yaml\"}";
+    let fleet = |name: &str| manifest("Environment", name, spec);
+    repo.write("kelson/fleet.yaml", fleet("shops")).unwrap();
+    repo.write("shops/a.yaml", "").unwrap();
+    dev.settle(&repo.commit("a shop").unwrap()).unwrap();
+    wait(&dev, "shops");
+
+    let renamed = repo
+        .commit_file("kelson/fleet.yaml", fleet("stores"), "another name")
+        .unwrap();
+    until(&dev, &["status"], |it| {
+        it.contains("with its instance shops-a")
+    });
+    assert!(instances(&dev, "stores").is_empty());
+    confirm(&dev, &renamed, "dev");
+    until(&dev, &["status"], |_| !instances(&dev, "stores").is_empty());
+    assert!(instances(&dev, "shops").is_empty());
+    let volumes = dev.cli().ok(&["volumes", "-A"]).unwrap();
+    assert!(volumes.contains("shops/a"), "{volumes}");
 }
 
 /// A branch of `repo` comes, breaks its bounds, is rewritten and goes.

@@ -261,3 +261,28 @@ fn environments_count_as_sources_only_before_cluster_version_5() {
     let command = old.stage(SOURCE, many(), Vec::new());
     assert_eq!(old.refused(command).code, Code::RequestLimitExceeded);
 }
+
+#[test]
+fn the_instances_of_a_fleet_go_with_it() {
+    for (from, is_deleted) in [
+        (json!({"branch": "a"}), true),
+        (json!({"file": "a"}), false),
+    ] {
+        let mut world = with_fleet();
+        let mut declaration = instance(from, "shops");
+        declaration.lifecycle.prune = PrunePolicy::Confirm;
+        accept(&mut world, FLEET, vec![declaration.clone()]);
+        let db = service_in("shops/a", "db");
+        let objects = vec![desired(&db, with_volume(spec("db", 1), 1))];
+        accept(&mut world, INSTANCE, objects);
+        let agent = world.attach(volume_agent(4, 4096));
+        let task = world.launch(&db, 0, agent);
+        world.report_state(task, TaskState::Running);
+        let fleet = declaring(ENVIRONMENT, "shops", json!({})).key;
+        world.commit(Vec::new(), vec![fleet]);
+        assert!(!world.state.objects.contains_key(&declaration.key));
+        assert!(world.object(&db).is_removed);
+        let volume = world.state.volumes.values().next().unwrap();
+        assert_eq!(volume.state == VolumeState::Going, is_deleted);
+    }
+}
