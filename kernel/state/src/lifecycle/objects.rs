@@ -245,8 +245,8 @@ pub(crate) fn remove_object(
 }
 
 /// Removes the source that an object declared. Its objects are orphaned unless it specifies
-/// deletion. Even then, those stay that are suspended, outside its permissions or waiting for a
-/// pin.
+/// deletion or is a fleet. Even then, those stay that are suspended, outside its permissions or
+/// waiting for a pin.
 fn remove_source(state: &mut State, context: &Context, declaring: &Object) {
     let name = declared::source_name(&declaring.key);
     let spec = SourceSpec::from_spec(&declaring.spec).unwrap_or_default();
@@ -264,12 +264,14 @@ fn remove_source(state: &mut State, context: &Context, declaring: &Object) {
     // A branch cannot keep its objects beyond its own end.
     let is_branch = state.has(Feature::Fleets)
         && (spec.instance.as_ref()).is_some_and(|it| it.branch().is_some());
+    // An instance cannot sync without its fleet, and no other source can adopt it.
+    let is_fleet = state.has(Feature::Fleets) && spec.each.is_some();
     let own = state.objects.values();
     let own = own.filter(|it| it.source.as_ref() == Some(&name) && !it.is_removed);
     let (deleted, orphaned): (Vec<_>, Vec<_>) = own.cloned().partition(|it| {
         let is_suspended = |what| record.suspension(what, context.wall).is_some();
-        spec.on_remove == OnRemove::Delete
-            && (it.lifecycle.prune == PrunePolicy::Auto || is_branch)
+        let is_prunable = it.lifecycle.prune == PrunePolicy::Auto || is_branch;
+        (is_fleet || spec.on_remove == OnRemove::Delete && is_prunable)
             && !is_suspended(None)
             && !is_suspended(Some(&it.key))
             && rights.missing_for_object(&it.key, &it.spec).is_none()

@@ -86,6 +86,18 @@ fn find_effects(
     }
     let escapes = |it: &&Step| escapes_suspension(it, loaded, observed, context);
     blocking.extend(steps.iter().filter_map(escapes));
+    // The successor of a renamed fleet must not start while an error elsewhere keeps the old one.
+    let creates_fleet = steps
+        .iter()
+        .filter(|it| it.kind == StepKind::Create)
+        .any(|step| {
+            let object = loaded.object(&step.object);
+            object.is_some_and(|it| declared::is_fleet(&step.object, &it.desired.spec))
+        });
+    let postponed = removals.postponed.iter().filter(|_| creates_fleet);
+    let removed = removals.automatic.iter().chain(&removals.on_confirmation);
+    let removed = removed.chain(postponed).filter(|it| !is_suspended(&it.key));
+    blocking.extend(removed.filter_map(|it| fleet_removal(it, observed)));
     if let Some(kinds) = context.kinds {
         blocking.extend(change_effects(&steps, loaded, observed, kinds));
         let effect_of = |live: &ObservedObject| {
@@ -108,6 +120,30 @@ fn find_effects(
     }
     blocking.sort_by_key(|it| it.kind);
     (blocking, waiting)
+}
+
+/// The effect of deleting a fleet that has instances, which the prune guard counts as one object.
+fn fleet_removal(live: &ObservedObject, observed: &Observed) -> Option<Effect> {
+    let key = &live.key;
+    let source = declared::is_fleet(key, &live.spec).then(|| declared::source_name(key))?;
+    let mut instances = observed
+        .values()
+        .filter(|it| it.source.as_ref() == Some(&source));
+    let first = instances.next()?;
+    let which = match instances.next() {
+        Some(_) => "all its instances, such as",
+        None => "its instance",
+    };
+    let instance = Instance::of(&first.key, &first.spec)?;
+    let volumes = match instance.branch() {
+        Some(_) => "volumes are deleted",
+        None => "volumes are kept, but a fleet with another `namespace` starts on empty ones",
+    };
+    let name = &first.key.name;
+    let message = format!(
+        "the fleet {key} would be deleted with {which} {name}: workloads stop and {volumes}"
+    );
+    Some(Effect::new(EffectKind::SuspiciousDeletion, key, message))
 }
 
 /// The effect of a step that a changed overlay or path causes. `prune` judges the deletions.
@@ -160,20 +196,36 @@ fn message(effects: &[Effect], removals: &Removals<'_>, blocks: bool) -> String 
         parts.push(format!("`kelson plan` lists {more} more"));
     }
     let is_instance = |it: &&ObservedObject| Instance::of(&it.key, &it.spec).is_some();
+    let are_instances = !removals.confirms_all && removals.on_confirmation.iter().all(is_instance);
     let setting = match removals.confirms_all {
         true => "the source's `prune: confirm`",
-        false if removals.on_confirmation.iter().all(is_instance) => {
-            "an instance with volumes or protections has lost its file"
-        }
         false => "`lifecycle.prune: confirm`",
     };
-    match removals.on_confirmation.len() {
-        0 => {}
-        1 => parts.push(format!(
+    match removals.on_confirmation.as_slice() {
+        [] => {}
+        [only] if are_instances => parts.push(format!(
+            "{} has lost its file, and waits for confirmation because of its volumes or \
+             protections",
+            only.key.name
+        )),
+        all if are_instances => {
+            let named = all.iter().take(MAX_NAMED);
+            let mut names = Vec::from_iter(named.map(|it| it.key.name.clone()));
+            if all.len() > MAX_NAMED {
+                names.push(format!("{} more", all.len() - MAX_NAMED));
+            }
+            parts.push(format!(
+                "{} have lost their files, and wait for confirmation because of their volumes or \
+                 protections",
+                names.join(", ")
+            ));
+        }
+        [_] => parts.push(format!(
             "an object that no manifest declares waits for confirmation ({setting})"
         )),
-        count => parts.push(format!(
-            "{count} objects that no manifest declares wait for confirmation ({setting})"
+        all => parts.push(format!(
+            "{} objects that no manifest declares wait for confirmation ({setting})",
+            all.len()
         )),
     }
     let extent = match blocks {
