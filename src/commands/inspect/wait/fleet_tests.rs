@@ -1,4 +1,4 @@
-//! Tests of a wait for a fleet whose release has stopped.
+//! Tests of a wait for a fleet and its instances.
 #![expect(clippy::unwrap_used, reason = "tests")]
 
 use std::time::Duration;
@@ -14,6 +14,7 @@ use tokio::time::Instant;
 use super::sources::SourceSelector;
 use super::verdict::{Verdict, WaitCondition, Wanted};
 
+const OLD: &str = "1111111111111111111111111111111111111111";
 const REVISION: &str = "2222222222222222222222222222222222222222";
 
 /// The verdict for the fleet `shops`, after waiting for some seconds.
@@ -77,4 +78,78 @@ fn a_failed_instance_does_not_count_once_it_is_suspended() {
     assert!(matches!(failed, Verdict::Failed(_)), "{failed:?}");
     let suspended = verdict(&json!([]), &[suspension], &objects, 0);
     assert_eq!(suspended, Verdict::Satisfied);
+}
+
+/// The verdict for `dev`, its fleet `shops` and the instance `shops-a`. They are healthy at the
+/// awaited revision, apart from the given fields of the fleet and the instance.
+fn verdict_of(
+    (named, what): (Option<&str>, Wanted),
+    (fleet, instance): (&Value, &Value),
+    objects: &[Value],
+) -> Verdict {
+    let source = |parts: [&Value; 2]| {
+        let mut source = json!({"branch": "main", "observed": REVISION, "applied": REVISION,
+            "sync": "Synced", "health": "Healthy", "errors": []});
+        for part in parts {
+            let fields = part.as_object().unwrap().clone();
+            source.as_object_mut().unwrap().extend(fields);
+        }
+        source
+    };
+    let dev = source([&json!({"name": "dev"}), &json!({})]);
+    let fleet = source([
+        &json!({"name": "Environment/shops", "isFleet": true}),
+        fleet,
+    ]);
+    let own = json!({"name": "Environment/shops-a",
+        "instance": {"fleet": "Environment/shops", "revision": REVISION}});
+    let instance = source([&own, instance]);
+    let report = json!({"apiVersion": "kelson/v1", "kind": "Status", "index": 1,
+        "source": dev, "sources": [dev, fleet, instance], "objects": objects});
+    let mut report: StatusReport = serde_json::from_value(report).unwrap();
+    let sources = SourceSelector {
+        named,
+        namespace: Namespace::default_namespace(),
+        repository: None,
+        is_implied: false,
+        started: Instant::now() - Duration::from_secs(60),
+    };
+    let condition = WaitCondition {
+        target: None,
+        what,
+        revision: Some(REVISION),
+        namespace: None,
+        includes_revision: &|other| other == REVISION,
+    };
+    sources.evaluate(&mut report, &condition).unwrap()
+}
+
+#[test]
+fn only_a_hold_or_error_of_the_awaited_revision_ends_the_wait_immediately() {
+    let held = json!({"reason": "PruneGuard", "confirm": "kelson confirm", "message": ""});
+    let errors = json!([{"code": kelson_model::code::Code::UnknownField, "file": "web.yaml",
+        "line": 1, "column": 1, "message": "", "hint": ""}]);
+    for (field, value) in [("held", held), ("errors", errors)] {
+        for named in ["shops", "shops-a"] {
+            let of = |fleet_observed: &str, assigned: &str| {
+                let instance = json!({field: value, "observed": assigned, "applied": null,
+                    "instance": {"fleet": "Environment/shops", "revision": assigned}});
+                let fleet = json!({"observed": fleet_observed});
+                verdict_of((Some(named), Wanted::Healthy), (&fleet, &instance), &[])
+            };
+            let is_final = |it: &Verdict| matches!(it, Verdict::Held(..) | Verdict::Failed(_));
+            let unprocessed = of(OLD, OLD);
+            assert!(
+                matches!(unprocessed, Verdict::Pending(_)),
+                "{unprocessed:?}"
+            );
+            let superseded = of(REVISION, OLD);
+            assert!(
+                !is_final(&superseded) && superseded != Verdict::Satisfied,
+                "{superseded:?}"
+            );
+            let own = of(REVISION, REVISION);
+            assert!(is_final(&own), "{own:?}");
+        }
+    }
 }
