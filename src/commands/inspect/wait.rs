@@ -5,6 +5,7 @@ mod absence;
 #[cfg(test)]
 mod fleet_tests;
 mod fleets;
+mod grace;
 mod progress;
 mod sources;
 mod verdict;
@@ -27,6 +28,7 @@ use kelson_reconciler_core::manifest::FRAMEWORK;
 use tokio::time::{Instant, timeout, timeout_at};
 
 use self::absence::Absence;
+use self::grace::Grace;
 use self::progress::{WaitProgress, as_reason, missing_object, other_branch_hint, why_hint};
 use self::sources::SourceSelector;
 use self::verdict::{Verdict, WaitCondition, Wanted, has_nothing_to_await, rolled_back};
@@ -324,6 +326,7 @@ async fn watch_until_final(
     let name = target.map(|it| it.name.as_str());
     let mut held_since: Option<Instant> = None;
     let mut absence = Absence::default();
+    let mut grace = Grace::default();
     // The times at which the verdict can become final without a change.
     let mut deadlines: Vec<Instant> = Vec::new();
     loop {
@@ -338,7 +341,8 @@ async fn watch_until_final(
         retry.reset();
         let mut report = fetch_status(client, limit, name).await?;
         let now = Instant::now();
-        let verdict = sources.evaluate(&mut report, condition)?;
+        let verdict = grace.resolve(sources.evaluate(&mut report, condition)?, now);
+        deadlines.extend(grace.deadline());
         deadlines.extend(Some(sources.started + STATUS_LAG).filter(|it| *it > now));
         let chosen = report.source.as_ref().filter(|_| sources.named.is_some());
         if chosen.is_some_and(|own| report.sources.iter().all(|it| it.name != own.name)) {
@@ -362,6 +366,7 @@ async fn watch_until_final(
                 waiting.set_reason(why);
             }
             Verdict::Satisfied => return Ok(report),
+            Verdict::Provisional(why, _) => waiting.set_reason(why),
             Verdict::Pending(why) => {
                 if name.is_some() && missing_object(&report, condition)?.is_some() {
                     let others = status_sample(client, limit).await?.objects.into_iter();

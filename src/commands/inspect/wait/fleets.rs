@@ -10,7 +10,7 @@ use kelson_model::declared::source_key;
 use kelson_model::object::Health;
 use kelson_model::overrides::Order;
 use kelson_model::ownership::ClusterRole;
-use kelson_model::reason::KeptReason;
+use kelson_model::reason::{HoldReason, KeptReason};
 use kelson_model::report::{InstanceStatus, SourceStatus, StatusReport};
 use kelson_model::source::{Fault, Kept};
 
@@ -172,6 +172,70 @@ impl Fleets {
             let (instance, cause) = (&stopped.object.name, cause.unwrap_or_default());
             Some(format!("{instance} {}{cause}", stopped.message))
         })
+    }
+
+    /// Postpones a final verdict while an awaited instance is held or has failed at a revision
+    /// before the wanted one. `awaited` has the names of the selected sources.
+    ///
+    /// A fleet can apply a commit before its own declaration from that commit arrives, and no
+    /// status tells which declaration it has used. The instance may then still get the commit, or
+    /// keep its failure because the commit does not change it.
+    pub(super) fn postpone(
+        &self,
+        verdict: Verdict,
+        awaited: &BTreeSet<String>,
+        report: &StatusReport,
+        condition: &WaitCondition<'_>,
+    ) -> Verdict {
+        let has_errors = |it: &SourceStatus| it.errors.iter().any(Fault::is_blocking);
+        let is_revision_blocked = report.source.as_ref().is_some_and(|it| {
+            let is_held = it
+                .held
+                .iter()
+                .any(|it| it.reason != HoldReason::PruneConfirm);
+            let is_seen = it
+                .observed
+                .as_deref()
+                .is_some_and(condition.includes_revision);
+            it.instance.is_none() && is_seen && (is_held || has_errors(it))
+        });
+        if is_revision_blocked || !matches!(verdict, Verdict::Held(..) | Verdict::Failed(_)) {
+            return verdict;
+        }
+        let degraded = report
+            .objects
+            .iter()
+            .filter(|it| it.health == Health::Degraded);
+        let degraded = BTreeSet::from_iter(degraded.filter_map(|it| it.source.as_ref()));
+        let mut superseded = None;
+        for source in report.sources.iter().filter(|it| it.overrides.is_empty()) {
+            let instance = source.instance.as_ref().filter(|it| it.branch.is_none());
+            let fleet = instance.and_then(|it| self.0.get(&it.fleet));
+            let Some((instance, fleet)) = instance.zip(fleet) else {
+                continue;
+            };
+            let name = &source.name;
+            let is_awaited = awaited.contains(name) || awaited.contains(&instance.fleet);
+            let has_failed = source.held.is_some() || has_errors(source) || degraded.contains(name);
+            let has_wanted = fleet.has_wanted(instance.revision.as_deref(), condition);
+            if !is_awaited || !has_failed || has_wanted {
+                continue;
+            }
+            if !fleet.has_wanted(fleet.status.observed.as_deref(), condition) {
+                let why = format!("{} has not processed the revision", instance.fleet);
+                return Verdict::Pending(why);
+            }
+            if self.delay(source, condition).is_none() {
+                superseded = superseded.or(Some(name));
+            }
+        }
+        match superseded {
+            Some(name) => Verdict::Provisional(
+                format!("{name} is held or has failed at an earlier revision"),
+                Box::new(verdict),
+            ),
+            None => verdict,
+        }
     }
 
     /// Why the instance of a file cannot have the wanted revision yet, if so.

@@ -74,6 +74,7 @@ impl SourceSelector<'_> {
                 .then(|| fleets.unapplied(&it.name, report, condition, has_previews));
             matches!(unapplied.flatten(), None | Some(Verdict::Pending(_)))
         });
+        let awaited = BTreeSet::from_iter(selected.iter().map(|it| it.name.clone()));
         let mut verdict = Verdict::Pending("no source has been read yet".to_owned());
         for source in selected {
             // The local head is irrelevant to another repository or a pinned source.
@@ -146,7 +147,7 @@ impl SourceSelector<'_> {
             verdict = Verdict::Failed(why);
         }
         match report.source {
-            Some(_) => Ok(verdict),
+            Some(_) => Ok(fleets.postpone(verdict, &awaited, report, condition)),
             None => evaluate(report, condition),
         }
     }

@@ -52,6 +52,9 @@ pub(super) enum Verdict {
     /// The required framework is held: the reason and a hint. The hold clears by itself if it only
     /// waits for terminating tasks; otherwise a user must follow the hint.
     FrameworkHeld(String, String),
+    /// A final verdict that may be left from an earlier revision, after the reason to show until it
+    /// has lasted long enough to count.
+    Provisional(String, Box<Verdict>),
 }
 
 /// The condition to wait for, and its scope.
@@ -119,7 +122,9 @@ pub(super) fn evaluate(report: &StatusReport, condition: &WaitCondition<'_>) -> 
             Verdict::Satisfied => {}
             Verdict::Pending(why) => pending = pending.or(Some(why)),
             Verdict::Failed(why) => failures.push(why),
-            held @ (Verdict::Held(..) | Verdict::FrameworkHeld(..)) => return Ok(held),
+            held @ (Verdict::Held(..) | Verdict::FrameworkHeld(..) | Verdict::Provisional(..)) => {
+                return Ok(held);
+            }
         }
     }
     if !failures.is_empty() {
