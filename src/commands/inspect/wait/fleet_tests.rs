@@ -153,3 +153,25 @@ fn only_a_hold_or_error_of_the_awaited_revision_ends_the_wait_immediately() {
         }
     }
 }
+
+#[test]
+fn an_unconfirmed_deletion_ends_the_waits_that_it_blocks() {
+    let held = json!({"reason": "PruneConfirm", "confirm": "kelson confirm", "message": ""});
+    let objects = [
+        json!({"kind": "Environment", "namespace": "default", "name": "shops",
+        "source": "dev", "generation": 1, "revision": REVISION, "sync": "Synced",
+        "health": "Degraded", "reason": "PruneConfirm",
+        "tasks": {"desired": 0, "running": 0, "healthy": 0}}),
+    ];
+    let of = |named, what, observed: &str| {
+        let fleet =
+            json!({"observed": observed, "sync": "OutOfSync", "held": held, "holds": [held]});
+        verdict_of((named, what), (&fleet, &json!({})), &objects)
+    };
+    for (named, what) in [(None, Wanted::Healthy), (Some("shops"), Wanted::Synced)] {
+        let (current, stale) = (of(named, what, REVISION), of(named, what, OLD));
+        assert!(matches!(current, Verdict::Held(_, Some(_))), "{current:?}");
+        assert!(matches!(stale, Verdict::Pending(_)), "{stale:?}");
+    }
+    assert_eq!(of(None, Wanted::Synced, REVISION), Verdict::Satisfied);
+}
