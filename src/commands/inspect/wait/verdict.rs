@@ -4,6 +4,7 @@
 use anyhow::Result;
 use clap::ValueEnum;
 use kelson_model::code::Code;
+use kelson_model::declared::source_key;
 use kelson_model::object::{Health, Namespace, ObjectKey, RolloutState, Sync};
 use kelson_model::overrides::Order;
 use kelson_model::reason::{HoldReason, KeptReason};
@@ -131,6 +132,9 @@ pub(super) fn evaluate(report: &StatusReport, condition: &WaitCondition<'_>) -> 
         failures.truncate(10);
         return Ok(Verdict::Failed(failures.join("; ")));
     }
+    if let Some(held) = unconfirmed_deletion(report, &objects, condition) {
+        return Ok(held);
+    }
     let source = report.source.as_ref();
     let newer = source.and_then(|source| blocked_by_newer_revision(source, &objects, condition));
     if let Some(why) = pending {
@@ -238,17 +242,60 @@ fn held_deletion(
     condition: &WaitCondition<'_>,
 ) -> Option<Verdict> {
     let source = source.filter(|_| condition.what == Wanted::Gone)?;
-    let is_target = |key: &ObjectKey| {
-        objects.iter().any(|it| {
-            it.kind == key.kind && it.name == key.name && it.namespace == key.namespace.as_str()
-        })
-    };
+    let is_target = |key: &ObjectKey| objects.iter().any(|it| has_key(it, key));
     let mut holds = source.holds.iter().chain(&source.held);
     let held = holds.find(|held| held.objects.iter().any(is_target))?;
     Some(Verdict::Held(
         format!("it is held: {}", held.message),
         held.confirm.clone(),
     ))
+}
+
+fn has_key(object: &ObjectStatus, key: &ObjectKey) -> bool {
+    object.kind == key.kind && object.name == key.name && object.namespace == key.namespace.as_str()
+}
+
+/// A `PruneConfirm` hold that the wait cannot outlast. The rest of its revision is applied, so it
+/// only keeps its source and its objects out of sync, and the source's own object degraded.
+fn unconfirmed_deletion(
+    report: &StatusReport,
+    objects: &[&ObjectStatus],
+    condition: &WaitCondition<'_>,
+) -> Option<Verdict> {
+    let mut sources = report.source.iter().chain(&report.sources);
+    sources.find_map(|source| {
+        let mut holds = source.holds.iter().chain(&source.held);
+        let held = holds.find(|it| it.reason == HoldReason::PruneConfirm)?;
+        let observed = source.observed.as_deref()?;
+        let assigned = source
+            .instance
+            .as_ref()
+            .and_then(|it| it.revision.as_deref());
+        let is_current = (condition.includes_revision)(observed) || assigned == Some(observed);
+        let is_blocked = match condition.what {
+            Wanted::Healthy => source_key(&source.name).is_some_and(|key| {
+                objects.iter().any(|it| {
+                    has_key(it, &key)
+                        && it.health == Health::Degraded
+                        && it.reason.as_deref() == Some(held.reason.word())
+                })
+            }),
+            Wanted::Synced => {
+                let is_selected = report.source.iter().any(|it| it.name == source.name);
+                let is_deleted =
+                    |it: &&ObjectStatus| held.objects.iter().any(|key| has_key(it, key));
+                is_selected && condition.target.is_none() && source.sync != Sync::Synced
+                    || objects
+                        .iter()
+                        .any(|it| it.sync != Sync::Synced && is_deleted(it))
+            }
+            Wanted::Gone => false,
+        };
+        (is_current && is_blocked).then(|| {
+            let why = format!("{} is held: {}", source.name, held.message);
+            Verdict::Held(why, held.confirm.clone())
+        })
+    })
 }
 
 /// The verdict if something blocks the wanted revision; `None` if it is applied or none was named.
