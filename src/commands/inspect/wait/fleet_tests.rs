@@ -175,3 +175,24 @@ fn an_unconfirmed_deletion_ends_the_waits_that_it_blocks() {
     }
     assert_eq!(of(None, Wanted::Synced, REVISION), Verdict::Satisfied);
 }
+
+#[test]
+fn an_unhealthy_fleet_names_the_instance_that_causes_it() {
+    let pin = Override {
+        order: Order::Pin(OLD.parse().unwrap()),
+        by: Principal::new("alice", "cli"),
+        reason: "bad release".to_owned(),
+        at: WallTime(0),
+        lasts: None,
+        by_team: false,
+    };
+    let web = json!({"kind": "Service", "namespace": "shops/a", "name": "web"});
+    let rolled_back = json!({"applied": OLD, "overrides": [pin],
+        "waiting": {"revision": REVISION, "restores": [web]}});
+    let fleet = json!({"health": "Degraded"});
+    for instance in [rolled_back, json!({"health": "Degraded"})] {
+        let verdict = verdict_of((Some("shops"), Wanted::Healthy), (&fleet, &instance), &[]);
+        let is_named = matches!(&verdict, Verdict::Pending(why) if why.contains("shops-a"));
+        assert!(is_named, "{verdict:?}");
+    }
+}
