@@ -272,6 +272,24 @@ impl Fleets {
         ignored
     }
 
+    /// Describes the instance that keeps a fleet from being healthy, if the report shows one.
+    pub(super) fn unhealthy_instance(fleet: &str, report: &StatusReport) -> Option<String> {
+        let mut instances = report.sources.iter().filter(|source| {
+            (source.instance.iter()).any(|it| it.fleet == fleet && it.branch.is_none())
+        });
+        let rolled_back = instances.clone().find_map(|source| {
+            (source.waiting.as_ref()).filter(|it| !it.restores.is_empty())?;
+            let mut overrides = source.overrides.iter();
+            let pin = overrides.find(|it| matches!(it.order, Order::Pin(_)))?;
+            Some(format!("{} is rolled back: {pin}", source.name))
+        });
+        rolled_back.or_else(|| {
+            let source =
+                instances.find(|it| it.overrides.is_empty() && it.health != Health::Healthy)?;
+            Some(format!("{} is {}", source.name, source.health))
+        })
+    }
+
     /// Removes the suspended instances and their objects, since a release continues without them.
     pub(super) fn remove_suspended(report: &mut StatusReport) {
         let suspended = report.sources.iter().filter(|source| {

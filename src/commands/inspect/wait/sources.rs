@@ -123,7 +123,11 @@ impl SourceSelector<'_> {
             report.source = Some(source);
             verdict = match evaluate(report, &condition)? {
                 Verdict::Satisfied if is_unconfirmed => {
-                    Verdict::Pending("the source is not healthy yet".to_owned())
+                    let source = report.source.as_ref();
+                    let why = source.and_then(|it| Fleets::unhealthy_instance(&it.name, report));
+                    Verdict::Pending(
+                        why.unwrap_or_else(|| "the source is not healthy yet".to_owned()),
+                    )
                 }
                 verdict => verdict,
             };
