@@ -148,6 +148,33 @@ fn a_release_stops_at_a_failed_canary_and_a_fix_reaches_every_instance() {
     assert_eq!(applied(&dev), [&*fix; 3]);
 }
 
+/// A healthy fleet `shops` with the instance `shops-a`.
+fn one_shop() -> Cluster {
+    let cluster = Cluster::empty();
+    let Cluster { repo, dev } = &cluster;
+    write_app(repo, BASE, "one");
+    let fleet = "overlay: app, each: {files: \"shops/*.yaml\"}";
+    let fleet = manifest("Environment", "shops", fleet);
+    repo.write("kelson/shops.yaml", fleet).unwrap();
+    repo.write("shops/a.yaml", "").unwrap();
+    dev.settle(&repo.commit("a shop").unwrap()).unwrap();
+    wait(dev, "shops");
+    cluster
+}
+
+#[test]
+fn logs_and_status_point_to_the_namespace_of_an_instance() {
+    let cluster = one_shop();
+    for (command, code) in [
+        ("logs shops-a", 5),
+        ("logs shops", 5),
+        ("status -n shops", 0),
+    ] {
+        let arguments = Vec::from_iter(command.split(' '));
+        crate::images::fails(&cluster.dev, &arguments, code, "`kelson status -n shops/a`");
+    }
+}
+
 #[test]
 fn an_instance_with_data_is_deleted_only_after_confirmation() {
     let Cluster { repo, dev } = Cluster::empty();
