@@ -11,6 +11,7 @@ use futures_util::future::try_join_all;
 use futures_util::stream::FuturesUnordered;
 use kelson_api_client::{Client, LogFilter, TaskLogStream, WatchBatch};
 use kelson_model::code::Code;
+use kelson_model::declared::declares_source;
 use kelson_model::id::TaskId;
 use kelson_model::object::ObjectKey;
 use kelson_model::report::TaskRow;
@@ -21,6 +22,7 @@ use serde_json::json;
 
 use super::access_log::{AccessFilter, AccessLogReader};
 use super::log_selection::{parse_since, previous_tasks, run_tasks};
+use super::namespace_hints;
 use super::tasks::{describe_exit, state_label};
 use crate::commands::options::lists::{TaskFilter, keys, status_named};
 use crate::commands::options::target::{Target, in_launch_order, newest_task, task};
@@ -189,9 +191,12 @@ pub(crate) async fn run(arguments: &Logs, context: &Context) -> Result<Exit> {
     if arguments.access.is_set() {
         return Err(misplaced().into());
     }
-    if rows.is_empty() && !arguments.follow {
+    // A Source or Environment never gets a task to follow.
+    if rows.is_empty() && (!arguments.follow || declares_source(&key.kind)) {
+        let hint = namespace_hints::of_source(&client, &key).await;
+        let why = || format!("see `kelson why {what} -n {}`", key.namespace);
         return Err(Failure::new(Exit::Refused, format!("{key} has no tasks"))
-            .with_hint(format!("see `kelson why {what} -n {}`", key.namespace))
+            .with_hint(hint.unwrap_or_else(why))
             .into());
     }
     let reader = LogReader::new(&client, arguments, context, rows.len() != 1);

@@ -9,6 +9,7 @@ pub(crate) mod events;
 pub(crate) mod get;
 mod log_selection;
 pub(crate) mod logs;
+mod namespace_hints;
 pub(crate) mod probe;
 mod recommend;
 pub(crate) mod rollup;

@@ -11,6 +11,7 @@ use kelson_model::report::{InstanceStatus, ObjectStatus, SourceStatus, StatusRep
 use kelson_model::summary::ChildProblems;
 use kelson_model::view::WhyReport;
 
+use super::namespace_hints;
 use super::rollup::{self, GroupBy};
 use crate::commands::cluster::members;
 use crate::commands::options::lists::{keys, scope, status, status_named};
@@ -148,9 +149,11 @@ pub(crate) async fn run(arguments: &Status, context: &Context) -> Result<Exit> {
         eprint_line("no objects match the selector; -A searches all namespaces");
     } else if report.objects.is_empty() {
         match &limit {
-            Some(namespace) => eprint_line(&format!(
-                "no objects in namespace {namespace}; -A shows all namespaces"
-            )),
+            Some(namespace) => {
+                let hint = namespace_hints::below(&client, namespace).await;
+                let hint = hint.as_deref().unwrap_or("-A shows all namespaces");
+                eprint_line(&format!("no objects in namespace {namespace}; {hint}"));
+            }
             None => eprint_line("no objects yet: commit a manifest to the tracked branch"),
         }
     }
