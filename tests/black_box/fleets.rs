@@ -176,6 +176,12 @@ fn logs_and_status_point_to_the_namespace_of_an_instance() {
 }
 
 #[test]
+fn a_fetch_without_a_name_selects_the_only_source_with_a_repository() {
+    let cluster = one_shop();
+    crate::images::fails(&cluster.dev, &["source", "fetch"], 0, "dev has no remote");
+}
+
+#[test]
 fn an_instance_with_data_is_deleted_only_after_confirmation() {
     let Cluster { repo, dev } = Cluster::empty();
     write_app(&repo, &[BASE, VOLUME].concat(), "one");
