@@ -49,7 +49,11 @@ pub(crate) async fn run(name: Option<&str>, limit: Millis, context: &Context) ->
         context.client().await?,
         context.explicit_namespace_filter()?,
     );
-    let names = source_names(&status(&client, namespace.as_ref()).await?)?;
+    let mut names = source_names(&status(&client, namespace.as_ref()).await?)?;
+    // A team may see only its Environment.
+    if name.is_none() && names.iter().any(|it| has_own_repository(it)) {
+        names.retain(|it| has_own_repository(it));
+    }
     let names = names.iter().map(String::as_str);
     let source = resolve_name_in(name, names, namespace.as_ref(), &context.namespace()?)?;
     let ask = AskFetch {
@@ -66,6 +70,11 @@ pub(crate) async fn run(name: Option<&str>, limit: Millis, context: &Context) ->
         return Err(Failure::new(Exit::TimedOut, message).with_hint(hint).into());
     };
     print_result(context, source, &summary?)
+}
+
+/// Whether it is a Source or the `--repo` source. An Environment reads the repository of one.
+fn has_own_repository(source: &str) -> bool {
+    declared::source_key(source).is_none_or(|it| it.kind == declared::SOURCE)
 }
 
 /// Explains why a denial names another namespace than `-n`: the source's own namespace counts.

@@ -61,7 +61,7 @@ enum SourceAction {
     /// It waits until `kelson status` and `kelson wait` reflect the result, and exits with 5 if the
     /// fetch fails. It needs the operator role in the namespace that declares the source.
     Fetch {
-        /// The source [default: the only one]
+        /// The source [default: the only one that has a repository of its own]
         name: Option<String>,
         /// Maximum time to wait
         #[arg(long, default_value = "2m", value_name = "DURATION")]
