@@ -292,9 +292,14 @@ fn with_scripted(kind: &str) {
     serves(dev, OWN, "second-of-own");
     serves(dev, FORK, "second-of-fork");
 
-    forge.close(FORK);
-    *forge.outage.lock() = Some(Response::status(429).header("Retry-After", "600"));
+    *forge.outage.lock() = Some(Response::status(404));
     listening.ring();
+    shows(dev, "status -A", "ends with `/api/v1`");
+
+    *forge.outage.lock() = Some(Response::status(429).header("Retry-After", "600"));
+    forge.close(FORK);
+    listening.ring();
+    shows(dev, "status -A", "no instance changes: it returned 429");
     shows(dev, "status -A", "pull requests cannot be listed");
     assert!(
         dev.status()
