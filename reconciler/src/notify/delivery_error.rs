@@ -48,6 +48,31 @@ impl DeliveryError {
         }
     }
 
+    /// The likely remedy, if an operation on the pull requests of a forge has failed with this.
+    pub fn forge_hint(&self) -> &'static str {
+        match self {
+            Self::Permanent(_) => {
+                "set a receiver with `kelson config set receiver NAME forge=… api=… \
+                 repository=… api-token=@FILE sources=…`, whose token can read and comment on \
+                 pull requests"
+            }
+            Self::Transient(_) => {
+                "check that the receiver's `api` is the URL of the forge's API, and that the \
+                 members can reach it"
+            }
+            Self::Rejected { .. } if self.retry_delay().is_some() => {
+                "the forge is busy or unavailable; Kelson retries by itself"
+            }
+            Self::Rejected {
+                status: 401 | 403, ..
+            } => "give the receiver a valid token that can read and comment on pull requests",
+            Self::Rejected { .. } => {
+                "check the receiver's `api`, which ends with `/api/v1` for Gitea and `/api/v4` for \
+                 GitLab, its `repository`, and that its token can see that repository"
+            }
+        }
+    }
+
     /// The minimum delay before a retry, or `None` if retrying would not help.
     pub(crate) fn retry_delay(&self) -> Option<Duration> {
         match self {
