@@ -33,6 +33,7 @@ mod drift;
 mod endpoints;
 mod first_steps;
 mod fleet;
+mod fleet_plans;
 mod fleets;
 mod framework_upgrades;
 mod frameworks;
