@@ -67,7 +67,7 @@ fn declarations(loaded: &LoadedCommit) -> impl Iterator<Item = &DesiredObject> {
     objects.filter(|it| declares_source(&it.key.kind))
 }
 
-fn warning(message: String, hint: &str) -> Fault {
+pub(super) fn warning(message: String, hint: &str) -> Fault {
     Fault::for_file(Code::SuspiciousValue, "", message, hint)
 }
 
@@ -237,6 +237,7 @@ impl Planner<'_> {
             return warnings;
         }
         warnings.extend(self.unclaimed_deletion(name, plan));
+        warnings.extend(self.fleet_warnings(plan, &desired.loaded));
         if self.preview_source(name, declared).is_none() {
             let message =
                 format!("the permissions of {name} change, so starts and stops are not shown");

@@ -10,6 +10,7 @@
 pub(crate) mod checker;
 mod declarations;
 pub(crate) mod error;
+mod fleets;
 pub(crate) mod framework_changes;
 pub(crate) mod images;
 pub(crate) mod namespace_scope;

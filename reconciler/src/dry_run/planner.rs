@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use kelson_model::declared;
+use kelson_model::declared::{self, Instance};
 use kelson_model::id::Digest;
 use kelson_model::namespace::NAMESPACE;
 use kelson_model::object::{DesiredObject, ObjectKey};
@@ -253,9 +253,12 @@ impl Planner<'_> {
         let removed = plan.steps.iter().chain(later);
         let removed = removed.filter(|it| it.kind == StepKind::Delete);
         let removed = removed.filter(|it| it.held.as_ref().is_none_or(is_deliberate));
+        // Only a fleet may set its instances, whose declarations start no task themselves.
+        let is_own = preview_source == draft.record.name;
         let objects = plan
             .to_stage(&desired.loaded)
             .chain(coming.map(|it| &it.desired))
+            .filter(|it| is_own || Instance::of(&it.key, &it.spec).is_none())
             // The kernel would reject a component that it has not downloaded yet.
             .filter(|it| it.key.kind != FRAMEWORK || it.spec.pointer("/component/url").is_none())
             .filter(|it| namespace.is_none_or(|own| it.key.namespace == *own));

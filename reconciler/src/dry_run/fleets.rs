@@ -1,0 +1,55 @@
+//! What a dry run predicts about fleets and their instances.
+
+use kelson_model::declared::{self, Instance, is_fleet};
+use kelson_model::object::PrunePolicy;
+use kelson_model::source::Fault;
+use kelson_reconciler_core::manifest::LoadedCommit;
+use kelson_reconciler_core::plan::{Plan, StepKind};
+
+use super::declarations::warning;
+use super::planner::Planner;
+
+impl Planner<'_> {
+    /// Warns of the instances that a removed fleet leaves behind, and of the data that does not
+    /// follow what may be a renamed fleet or file.
+    pub(super) fn fleet_warnings(&self, plan: &Plan, loaded: &LoadedCommit) -> Vec<Fault> {
+        let created = plan.all_steps().filter(|it| it.kind == StepKind::Create);
+        let created = created.filter_map(|it| loaded.object(&it.object));
+        let created = created.map(|it| &it.desired);
+        let created = created
+            .filter(|it| is_fleet(&it.key, &it.spec) || Instance::of(&it.key, &it.spec).is_some());
+        let created = Vec::from_iter(created.map(|it| &it.key));
+        let deleted = plan.all_steps().filter(|it| it.kind == StepKind::Delete);
+        let (mut warnings, mut may_leave_data) = (Vec::new(), false);
+        for live in deleted.filter_map(|it| self.live.objects().get(&it.object)) {
+            if Instance::of(&live.key, &live.spec).is_some() {
+                may_leave_data |= live.lifecycle.prune == PrunePolicy::Confirm;
+            }
+            if !is_fleet(&live.key, &live.spec) {
+                continue;
+            }
+            let name = declared::source_name(&live.key);
+            let has_instances = self.live.instances_of(&name).next().is_some();
+            may_leave_data |= has_instances;
+            let on_remove = live.spec.pointer("/onRemove");
+            if has_instances && on_remove.is_none_or(|it| it.as_str() != Some("delete")) {
+                warnings.push(warning(
+                    format!("{name} is removed, and its instances keep running as orphans"),
+                    "delete them afterwards with `kelson drift orphans --delete`",
+                ));
+            }
+        }
+        if let Some(first) = created.first().filter(|_| may_leave_data) {
+            let more = match created.len() - 1 {
+                0 => String::new(),
+                count => format!(" and {count} more"),
+            };
+            warnings.push(warning(
+                format!("the new volumes of {first}{more} start empty"),
+                "if this is a rename: volumes stay in the namespace of the old instance, and \
+                 restoring the old name reattaches them",
+            ));
+        }
+        warnings
+    }
+}
