@@ -84,3 +84,37 @@ fn the_plan_of_a_renamed_file_says_that_its_instance_starts_empty() {
         &["new volumes of Environment default/shops-c start empty"],
     );
 }
+
+#[test]
+fn a_new_namespace_of_a_fleet_is_planned_with_its_deletions_and_holds() {
+    let cluster = deployed(FILES);
+    write_fleet(
+        &cluster.repo,
+        "shops",
+        &format!("{FILES}, namespace: \"mall/$(each.name)\""),
+    );
+    let expected = [
+        "+ Service mall/a/web",
+        "- Service shops/a/web",
+        "leaves volume 'data' behind",
+        "held: ",
+    ];
+    assert_plan_has(&cluster, &["plan"], &expected);
+    assert_plan_has(&cluster, &["plan", "--env", "shops"], &expected);
+    assert_plan_has(&cluster, &["plan", "--env", "shops-a"], &expected);
+}
+
+#[test]
+fn a_new_variable_of_a_fleet_is_planned_for_its_instances() {
+    let cluster = deployed(FILES);
+    write_fleet(
+        &cluster.repo,
+        "shops",
+        &format!("{FILES}, vars: {{version: two}}"),
+    );
+    assert_plan_has(
+        &cluster,
+        &["plan"],
+        &["~ Service shops/a/web", "~ Service shops/b/web"],
+    );
+}
