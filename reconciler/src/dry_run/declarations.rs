@@ -13,7 +13,6 @@ use kelson_reconciler_core::observed::ObservedObject;
 use kelson_reconciler_core::plan::{Plan, SkipReason, StepKind, is_owned_by};
 use kelson_reconciler_core::render::summary;
 
-use super::namespace_scope::NamespaceScope;
 use super::planner::{Draft, Planner};
 use super::source_name::{resolve_source, resolve_source_in};
 use crate::dry_run::framework_changes::PredictedSource;
@@ -71,6 +70,20 @@ pub(super) fn warning(message: String, hint: &str) -> Fault {
     Fault::for_file(Code::SuspiciousValue, "", message, hint)
 }
 
+/// The rows once a source has applied the declarations among its manifests.
+fn rows_after(before: &Mirror, source: &str, loaded: &LoadedCommit) -> Mirror {
+    let is_owned = |wanted: &&DesiredObject| {
+        let live = before.objects().get(&wanted.key);
+        live.is_none_or(|live| is_owned_by(live, source))
+    };
+    let declared = declarations(loaded)
+        .filter(is_owned)
+        .map(|it| ObservedObject::assumed(it.key.clone(), it.spec.clone(), source));
+    let mut rows = before.clone();
+    rows.assume(declared.collect());
+    rows
+}
+
 impl Planner<'_> {
     /// The other sources that get the planned commit in this cluster, whose name is `cluster`, each
     /// with the location of its manifests. They include the Environments that the commit declares.
@@ -81,13 +94,11 @@ impl Planner<'_> {
     ) -> Vec<(String, ManifestLocation)> {
         let own = &draft.record;
         let existing = self.live.sources().filter(|it| {
-            // A namespace's plan cannot read the declarations of other sources.
-            let is_visible = |scope: &NamespaceScope| scope.hidden_declaration(&it.name).is_none();
-            it.name != own.name && self.shares_commits(own, it) && self.scope.is_none_or(is_visible)
+            it.name != own.name && self.shares_commits(own, it) && self.is_visible(it)
         });
         let existing = existing.filter(|it| self.deploys(it, draft));
         let mut names = BTreeSet::from_iter(existing.map(|it| it.name.clone()));
-        let rows = self.rows_after(&own.name, &draft.desired.loaded);
+        let rows = rows_after(self.live, &own.name, &draft.desired.loaded);
         let repository = rows.repository(&own.name);
         let added = declarations(&draft.desired.loaded).map(|it| declared::source_name(&it.key));
         let is_new = |it: &String| self.live.source(it).is_none() && self.scope.is_none();
@@ -106,6 +117,21 @@ impl Planner<'_> {
             (name, location)
         });
         located.collect()
+    }
+
+    /// The [related sources](Self::related_sources) that are instances of the planned one.
+    pub fn related_instances(&self, draft: &Draft) -> Vec<(String, ManifestLocation)> {
+        let names = self.live.instances_of(&draft.record.name).map(|it| it.0);
+        let records = names.filter_map(|name| self.live.source(name));
+        let records = records.filter(|it| self.is_visible(it) && self.deploys(it, draft));
+        let located = records.map(|it| (it.name.clone(), self.location.clone()));
+        located.take(MAX_RELATED).collect()
+    }
+
+    /// A namespace's plan cannot read the declarations of other sources.
+    fn is_visible(&self, record: &SourceRecord) -> bool {
+        self.scope
+            .is_none_or(|scope| scope.hidden_declaration(&record.name).is_none())
     }
 
     /// Whether this cluster would deploy the planned files for a source of their repository. A
@@ -150,11 +176,14 @@ impl Planner<'_> {
             return None;
         }
         let uses_given_path = self.shares_repository(record, declarer);
-        let read = self.read(self.live, owner, self.location, uses_given_path);
+        // An instance is generated from its fleet's declaration, which these files may change too.
+        let fleet = instance.and_then(|_| self.existing_declaration(declarer));
+        let before = fleet.as_ref().map_or(self.live, |it| &it.rows);
+        let read = self.read(before, owner, self.location, uses_given_path);
         let loaded = read.ok()?.desired.loaded;
         Some(PlannedDeclaration {
             declarer: declarer.clone(),
-            rows: self.rows_after(owner, &loaded),
+            rows: rows_after(before, owner, &loaded),
             is_dropped: loaded.faults.is_empty() && loaded.object(&key).is_none(),
         })
     }
@@ -175,7 +204,7 @@ impl Planner<'_> {
             let keys = keys.filter(|key| !self.live.objects().contains_key(*key));
             let names: Vec<String> = keys.map(declared::source_name).collect();
             let name = resolve_source(Some(requested), names.iter().map(String::as_str)).ok()?;
-            let rows = self.rows_after(&declarer.name, &loaded);
+            let rows = rows_after(self.live, &declarer.name, &loaded);
             let read_from = self.live.source(&rows.repository(name));
             let record = SourceRecord {
                 name: name.to_owned(),
@@ -221,7 +250,7 @@ impl Planner<'_> {
         plan: &Plan,
     ) -> Vec<Fault> {
         let (name, mut warnings) = (record.name.as_str(), Vec::new());
-        let then = self.rows_after(name, &desired.loaded);
+        let then = rows_after(self.live, name, &desired.loaded);
         let others = self.live.sources();
         let others = others.filter(|it| it.name != name && !it.is_remote());
         warnings.extend(others.filter_map(|it| self.immediate_effect(it, record, &then)));
@@ -298,7 +327,9 @@ impl Planner<'_> {
         );
         let pinned = record.pin(self.now).map(|(revision, _)| revision);
         let awaits_promotion = pinned.is_none() && then.declaration(name).after.is_some();
-        if before == after || record.applied.is_none() || awaits_promotion {
+        // An instance gets its declaration with its fleet's release, and has a plan of its own.
+        let is_instance = self.live.instance(name).is_some();
+        if before == after || record.applied.is_none() || awaits_promotion || is_instance {
             return None;
         }
         let is_same_commit =
@@ -364,20 +395,6 @@ impl Planner<'_> {
         let holds = plan.holds.iter().map(|it| format!("held as {}", it.reason));
         let parts: Vec<String> = removes.into_iter().chain(changes).chain(holds).collect();
         (!parts.is_empty()).then(|| parts.join("; "))
-    }
-
-    /// The rows once a source has applied the declarations among its manifests.
-    fn rows_after(&self, source: &str, loaded: &LoadedCommit) -> Mirror {
-        let is_owned = |wanted: &&DesiredObject| {
-            let live = self.live.objects().get(&wanted.key);
-            live.is_none_or(|live| is_owned_by(live, source))
-        };
-        let declared = declarations(loaded)
-            .filter(is_owned)
-            .map(|it| ObservedObject::assumed(it.key.clone(), it.spec.clone(), source));
-        let mut rows = self.live.clone();
-        rows.assume(declared.collect());
-        rows
     }
 
     /// Loads the manifests of a source. With `uses_given_path`, a directory given by the user also

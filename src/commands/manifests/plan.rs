@@ -110,9 +110,11 @@ pub(crate) async fn run(arguments: &Plan, context: &Context) -> Result<Exit> {
         let planned = (&arguments.place, draft.desired.revision.as_ref());
         super::apply::save(file, &draft.plan, planned, &draft.record, &draft.mirror)?;
     }
-    let is_alone =
-        options.source.is_some() || options.is_saved || planner.location.overlay.is_some();
-    let related = (!is_alone).then(|| planner.related_sources(&draft, cluster.as_deref()));
+    let is_alone = options.is_saved || planner.location.overlay.is_some();
+    let related = (!is_alone).then(|| match options.source {
+        Some(_) => planner.related_instances(&draft),
+        None => planner.related_sources(&draft, cluster.as_deref()),
+    });
     let upgrade_changes = draft.upgrade_changes(&live, cluster_version);
     let (mut report, mut texts) = complete(&planner, draft, &client, context).await?;
     report.warnings.extend(upgrade_changes);
