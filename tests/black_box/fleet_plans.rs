@@ -118,3 +118,21 @@ fn a_new_variable_of_a_fleet_is_planned_for_its_instances() {
         &["~ Service shops/a/web", "~ Service shops/b/web"],
     );
 }
+
+#[test]
+fn a_plan_on_the_branch_of_a_preview_includes_that_preview() {
+    let cluster = deployed("each: {branches: \"preview/*\"}");
+    let Cluster { repo, dev } = &cluster;
+    repo.switch_to_new("preview/login").unwrap();
+    write_overlay(repo, "two");
+    let commit = repo.commit("a change").unwrap();
+    let wait = ["wait", "--env", "shops-login", "--revision", &commit];
+    dev.cli().ok(&wait).unwrap();
+    write_overlay(repo, "three");
+    assert_plan_has(&cluster, &["plan"], &["~ Service shops/login/web"]);
+    assert_plan_has(
+        &cluster,
+        &["plan", "--ref", "main"],
+        &["nothing would change"],
+    );
+}
