@@ -109,7 +109,11 @@ impl Planner<'_> {
         }));
         // The plan of a fleet lists all of its instances that change.
         let mut names = Vec::from_iter(names);
-        names.sort_by_key(|it| self.live.instance(it).is_some());
+        let has_file = |name: &str| {
+            let instance = self.live.instance(name);
+            instance.is_some_and(|it| it.instance.file().is_some())
+        };
+        names.sort_by_key(|it| has_file(it));
         let located = names.into_iter().take(MAX_RELATED).map(|name| {
             let mut location = self.location.clone();
             let is_elsewhere = rows.repository(&name) != repository;
@@ -140,7 +144,7 @@ impl Planner<'_> {
         let instance = self.live.instance(&record.name);
         !record.is_remote()
             && instance.is_none_or(|it| match &it.instance.from {
-                InstanceOrigin::Branch(_) => false,
+                InstanceOrigin::Branch(branch) => self.is_on_branch(branch, record),
                 InstanceOrigin::File(path) => draft.files.read_at(path).is_ok(),
             })
     }

@@ -2,14 +2,33 @@
 
 use kelson_model::declared::{self, Instance, is_fleet};
 use kelson_model::object::PrunePolicy;
-use kelson_model::source::Fault;
+use kelson_model::source::{Fault, SourceRecord};
+use kelson_reconciler_core::fleet::pull_request_number;
 use kelson_reconciler_core::manifest::LoadedCommit;
 use kelson_reconciler_core::plan::{Plan, StepKind};
 
 use super::declarations::warning;
 use super::planner::Planner;
+use crate::source::{GitSource, open_repository};
 
 impl Planner<'_> {
+    /// Whether the planned files are on the branch of a preview. Only the forge knows the branch
+    /// of a pull request, so that is recognized by its commit.
+    pub(super) fn is_on_branch(&self, branch: &str, preview: &SourceRecord) -> bool {
+        let repo = &self.location.repo;
+        let reference = self.location.reference.as_deref().unwrap_or("HEAD");
+        if pull_request_number(branch).is_some() {
+            let git = open_repository(repo, None).ok();
+            let commit = git.and_then(|it| it.resolve(reference).ok());
+            return commit.is_some() && commit == preview.observed;
+        }
+        if reference == "HEAD" {
+            return GitSource::open(repo, None, None).is_ok_and(|it| it.branch() == branch);
+        }
+        let prefix = reference.strip_suffix(branch);
+        matches!(prefix, Some("" | "refs/heads/" | "origin/"))
+    }
+
     /// Warns of the instances that a removed fleet leaves behind, and of the data that does not
     /// follow what may be a renamed fleet or file.
     pub(super) fn fleet_warnings(&self, plan: &Plan, loaded: &LoadedCommit) -> Vec<Fault> {
