@@ -136,3 +136,22 @@ fn a_plan_on_the_branch_of_a_preview_includes_that_preview() {
         &["nothing would change"],
     );
 }
+
+#[test]
+fn an_instance_of_a_later_step_is_not_said_to_change_immediately() {
+    let cluster = deployed(&format!("{FILES}, steps: [{{labels: {{ring: canary}}}}]"));
+    write_overlay(&cluster.repo, "two");
+    assert_plan_has(
+        &cluster,
+        &["plan", "--env", "shops-a"],
+        &["step 1, immediately"],
+    );
+    for format in [&[][..], &["-o", "markdown"]] {
+        let plan = [&["plan", "--env", "shops-b"][..], format].concat();
+        assert_plan_has(
+            &cluster,
+            &plan,
+            &["step 1, when step 2 of the fleet reaches it"],
+        );
+    }
+}

@@ -464,6 +464,45 @@ mod tests {
     }
 
     #[test]
+    fn the_bookkeeping_of_an_instance_is_not_shown() {
+        let origin = |line| Origin {
+            file: "shops/a.yaml".to_owned(),
+            line,
+            column: None,
+        };
+        let shown = |paths: &[&str]| {
+            let fields = paths.iter().map(|path| FieldChange {
+                path: format!("/{}", path.replace('.', "/")),
+                at: (*path).to_owned(),
+                before: Some("old".into()),
+                after: Some("new".into()),
+                origin: Some(origin(0)),
+            });
+            let namespace = "default".parse().unwrap();
+            let step = Step {
+                wave: 1,
+                kind: StepKind::Update,
+                object: kelson_model::object::ObjectKey::new("Environment", namespace, "shops-a"),
+                fields: fields.collect(),
+                origin: Some(origin(1)),
+                is_drift: false,
+                held: None,
+            };
+            let mut lines = Vec::new();
+            step_lines(&step, &FileContents::new(), &mut lines);
+            Vec::from_iter(lines.into_iter().map(|it| it.text))
+        };
+        assert_eq!(
+            shown(&["spec.instance.content", "spec.instance.revision"]),
+            ["~ Environment default/shops-a  (shops/a.yaml:1)  gets this revision"]
+        );
+        assert_eq!(
+            shown(&["spec.instance.content", "spec.namespace"]),
+            ["~ Environment default/shops-a  spec.namespace old → new  (shops/a.yaml)"]
+        );
+    }
+
+    #[test]
     fn a_single_line_file_is_shown_as_text_not_as_a_digest() {
         assert_eq!(changed("one", "two"), ["    - one", "    + two"]);
         assert_eq!(changed("", "two"), ["    + two"]);
