@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use kelson_model::declared::ENVIRONMENT;
 use kelson_model::object::Origin;
 use kelson_model::source::Fault;
 use serde_json::Value;
@@ -21,6 +22,12 @@ const MAX_SHOWN: usize = 40;
 const MAX_LINE: usize = 160;
 /// Appended to a line that differs only in its final newline.
 const NO_NEWLINE_NOTE: &str = " (no line break at the end)";
+/// The fields in which a fleet records the release of an instance. No manifest has them.
+const RELEASE_FIELDS: [&str; 3] = [
+    "/spec/instance/content",
+    "/spec/instance/revision",
+    "/spec/instance/rollback",
+];
 
 /// The known file contents by digest (`sha256:…`), so that a plan can show a diff instead of two
 /// digests.
@@ -126,6 +133,16 @@ pub fn summary(plan: &Plan) -> String {
     }
 }
 
+/// When a step of a plan's preview happens. Each but the first assumes the outcome of the others.
+pub fn timing(plan: &Plan, is_first: bool) -> String {
+    match plan.fleet_step {
+        _ if !is_first => "after new tasks are healthy and stopped tasks have exited".to_owned(),
+        _ if !plan.later.is_empty() => "ignoring the order of waves".to_owned(),
+        Some(number) => format!("when step {number} of the fleet reaches it"),
+        None => "immediately".to_owned(),
+    }
+}
+
 /// A line prefix such as `web.yaml:9:3: `. Empty if there is no file.
 pub fn location_prefix(file: &str, line: u32, column: u32) -> String {
     match (file.is_empty(), line) {
@@ -208,10 +225,14 @@ fn line(mark: Mark, text: &str) -> Line {
 pub(crate) fn step_lines(step: &Step, texts: &FileContents, lines: &mut Vec<Line>) {
     let object = &step.object;
     let place = origin_suffix(step.origin.as_ref());
+    let is_shown = |it: &&FieldChange| {
+        object.kind != ENVIRONMENT || !RELEASE_FIELDS.contains(&it.path.as_str())
+    };
+    let fields = Vec::from_iter(step.fields.iter().filter(is_shown));
     match step.kind {
         StepKind::Create => {
             lines.push(line(Mark::Added, &format!("{object}{place}")));
-            for field in &step.fields {
+            for field in fields {
                 let value = field.after.as_ref().map_or_else(String::new, display_value);
                 lines.push(line(Mark::Added, &format!("  {} {value}", field.at)));
             }
@@ -235,13 +256,17 @@ pub(crate) fn step_lines(step: &Step, texts: &FileContents, lines: &mut Vec<Line
             let text = format!("{object}{place}  runs: it is a hook");
             lines.push(line(Mark::Changed, &text));
         }
+        StepKind::Update if fields.is_empty() => {
+            let text = format!("{object}{place}  gets this revision");
+            lines.push(line(Mark::Changed, &text));
+        }
         StepKind::Update => {
             let undone = if step.is_drift {
                 "  reverts a manual change"
             } else {
                 ""
             };
-            if let [field] = step.fields.as_slice()
+            if let [field] = fields.as_slice()
                 && text_change(field, texts).is_none()
             {
                 lines.push(line(
@@ -251,7 +276,7 @@ pub(crate) fn step_lines(step: &Step, texts: &FileContents, lines: &mut Vec<Line
                 return;
             }
             lines.push(line(Mark::Changed, &format!("{object}{place}{undone}")));
-            for field in &step.fields {
+            for field in fields {
                 field_lines(field, texts, lines);
             }
         }
@@ -392,8 +417,9 @@ fn change(field: &FieldChange) -> String {
 }
 
 fn origin_suffix(origin: Option<&Origin>) -> String {
-    origin.map_or_else(String::new, |origin| {
-        format!("  ({}:{})", origin.file, origin.line)
+    origin.map_or_else(String::new, |origin| match origin.line {
+        0 => format!("  ({})", origin.file),
+        line => format!("  ({}:{line})", origin.file),
     })
 }
 

@@ -13,6 +13,7 @@ use kelson_reconciler_core::observed::ObservedObject;
 use kelson_reconciler_core::plan::{Plan, SkipReason, StepKind, is_owned_by};
 use kelson_reconciler_core::render::summary;
 
+use super::fleets::waiting_step;
 use super::planner::{Draft, Planner};
 use super::source_name::{resolve_source, resolve_source_in};
 use crate::dry_run::framework_changes::PredictedSource;
@@ -36,6 +37,8 @@ pub(super) struct PlannedDeclaration {
     pub(super) rows: Mirror,
     /// Whether its manifest was removed.
     is_dropped: bool,
+    /// The value of [`Plan::fleet_step`].
+    pub(super) fleet_step: Option<usize>,
 }
 
 /// The manifests that a source selects.
@@ -189,6 +192,10 @@ impl Planner<'_> {
             declarer: declarer.clone(),
             rows: rows_after(before, owner, &loaded),
             is_dropped: loaded.faults.is_empty() && loaded.object(&key).is_none(),
+            fleet_step: before
+                .fleet(owner)
+                .zip(loaded.object(&key))
+                .and_then(|(fleet, it)| waiting_step(&fleet, &it.desired)),
         })
     }
 
@@ -222,6 +229,7 @@ impl Planner<'_> {
                 declarer: declarer.clone(),
                 rows,
                 is_dropped: false,
+                fleet_step: None,
             };
             Some((record, declared))
         })

@@ -1,15 +1,22 @@
 //! What a dry run predicts about fleets and their instances.
 
 use kelson_model::declared::{self, Instance, is_fleet};
-use kelson_model::object::PrunePolicy;
+use kelson_model::object::{DesiredObject, PrunePolicy};
 use kelson_model::source::{Fault, SourceRecord};
-use kelson_reconciler_core::fleet::pull_request_number;
+use kelson_reconciler_core::fleet::{Fleet, pull_request_number};
 use kelson_reconciler_core::manifest::LoadedCommit;
 use kelson_reconciler_core::plan::{Plan, StepKind};
 
 use super::declarations::warning;
 use super::planner::Planner;
 use crate::source::{GitSource, open_repository};
+
+/// The number of an instance's step, unless a release updates it without waiting for any other.
+pub(super) fn waiting_step(fleet: &Fleet, instance: &DesiredObject) -> Option<usize> {
+    let position = fleet.step_of(&instance.labels);
+    let is_limited = fleet.steps.first().is_some_and(|it| it.at_once.is_some());
+    (position > 0 || is_limited).then_some(position + 1)
+}
 
 impl Planner<'_> {
     /// Whether the planned files are on the branch of a preview. Only the forge knows the branch

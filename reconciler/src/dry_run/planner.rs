@@ -213,6 +213,7 @@ impl Planner<'_> {
             let rows = rows.as_ref().unwrap_or(&mirror);
             plan = plan_by(rows, (&reserved, baseline.as_ref()));
         }
+        plan.fleet_step = declared.as_ref().and_then(|it| it.fleet_step);
         Ok(Draft {
             record,
             mirror,

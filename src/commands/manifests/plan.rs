@@ -22,7 +22,7 @@ use kelson_reconciler::{
     Draft, Mirror, NamespaceScope, PlanError, PlanOptions, PlanReport, Planner, Resolutions,
 };
 use kelson_reconciler_core::plan::Plan as CorePlan;
-use kelson_reconciler_core::render::{FileContents, Mark, plan_lines};
+use kelson_reconciler_core::render::{FileContents, Mark, plan_lines, timing};
 use serde_json::value::RawValue;
 
 use super::local::{ManifestFlags, open_checker};
@@ -417,12 +417,8 @@ fn preview_lines(preview: &Preview, plan: &CorePlan, palette: Palette) -> String
     }
     for (at, step) in preview.steps.iter().filter(is_shown).enumerate() {
         // Steps without starts or stops are hidden, so the kernel's step numbers would mislead.
-        let assumes = match &step.assumes {
-            None if plan.later.is_empty() => "immediately:",
-            None => "ignoring the order of waves:",
-            Some(_) => "after new tasks are healthy and stopped tasks have exited:",
-        };
-        let head = format!("step {}, {assumes}", at + 1);
+        let when = timing(plan, step.assumes.is_none());
+        let head = format!("step {}, {when}:", at + 1);
         text.push_str(&format!("{}\n", palette.paint(Tint::Strong, &head)));
         for stop in &step.stops {
             let reason = match stop.reason.as_str() {

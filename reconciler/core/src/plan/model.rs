@@ -281,6 +281,9 @@ pub struct Plan {
     /// The text that an approval covers, one line per object. Empty if none is needed.
     #[serde(skip)]
     pub approving: String,
+    /// In the dry run of an instance that may have to wait for others: the number of its step.
+    #[serde(skip)]
+    pub fleet_step: Option<usize>,
     /// The number of desired objects that are up to date.
     pub unchanged: usize,
 }

@@ -7,7 +7,9 @@ use kelson_model::source::{Fault, Held};
 use super::verdict::Review;
 use crate::manifest::FRAMEWORK;
 use crate::plan::{ReportLine, Step, StepKind};
-use crate::render::{FileContents, Line, Mark, location_prefix, source_snippet, step_lines};
+use crate::render::{
+    FileContents, Line, Mark, location_prefix, source_snippet, step_lines, timing,
+};
 
 /// One entry, as diff lines. The first character of each line determines its color.
 pub(super) type Entry = Vec<String>;
@@ -180,11 +182,7 @@ fn task_entries(review: Review<'_>, preview: &Preview) -> Vec<Entry> {
     let is_shown = |step: &&preview::Step| !(step.launches.is_empty() && step.stops.is_empty());
     let mut entries: Vec<Entry> = Vec::new();
     for (number, step) in (1_usize..).zip(preview.steps.iter().filter(is_shown)) {
-        let when = match step.assumes {
-            None if review.plan.later.is_empty() => "immediately",
-            None => "ignoring the order of waves",
-            Some(_) => "after new tasks are healthy and stopped tasks have exited",
-        };
+        let when = timing(review.plan, step.assumes.is_none());
         let mut head = Some(format!("# step {number}, {when}"));
         let starts = step.launches.iter().map(|it| {
             let namespace = &it.workload.namespace;
