@@ -265,3 +265,56 @@ fn the_tracked_branch_gives_a_preview_only_the_hosts_with_its_name() {
     let hosts = Vec::from_iter(repo.commit(None).branch_hosts);
     assert_eq!(hosts, ["pr-$(each.name).shop.test"]);
 }
+
+#[test]
+fn the_empty_file_of_an_instance_is_not_an_empty_manifest() {
+    let mut repo = customers();
+    let inside = fleet_file("").replace("customers/*", "kelson/customers/*");
+    repo.write("kelson/customers.yaml", &inside);
+    repo.write("kelson/customers/acme.yaml", "");
+    repo.write("kelson/other.yaml", "");
+    repo.commit(None);
+    let warnings = validate(&repo).warnings;
+    let empty = warnings.iter().filter(|it| it.message.contains("is empty"));
+    assert_eq!(
+        Vec::from_iter(empty.map(|it| it.file.as_str())),
+        ["kelson/other.yaml"]
+    );
+}
+
+#[test]
+fn the_hint_for_a_reserved_kind_names_the_flag_that_grants_it() {
+    let mut repo = customers();
+    let spec = kelson_model::spec::Spec::from(json!({"git": {"url": "https://git.test/a.git"}}));
+    repo.loader.set_options(LoadOptions {
+        tenancy: Tenancy::resolve("Source/app", |_| Some((&spec, Some("dev")))).unwrap(),
+        ..LoadOptions::default()
+    });
+    let desired = repo.load(None);
+    let fault = only_fault(&desired, Code::BeyondRights);
+    assert!(fault.hint.contains("--all-kinds"), "{fault:?}");
+}
+
+#[test]
+fn an_invalid_fleet_causes_no_error_in_the_bases_of_its_overlay() {
+    for more in ["steps: [{atOnce: 25%}]", "maxUpdate: 1", "namespace: shop"] {
+        let repo = customers();
+        repo.write("kelson/customers.yaml", &fleet_file(more));
+        let errors = validate(&repo).errors;
+        let files = Vec::from_iter(errors.iter().map(|it| it.file.as_str()));
+        assert_eq!(files, ["kelson/customers.yaml"], "{errors:#?}");
+    }
+}
+
+#[test]
+fn an_unknown_variable_of_an_instance_lists_the_known_ones() {
+    let mut repo = customers();
+    let web = WEB.replace("each.name", "each.branch");
+    repo.write("kelson/base/web.yaml", &document("Service", "web", &web));
+    let acme = render(&mut repo, "customers-acme");
+    let hint = &acme.loaded.faults[0].hint;
+    assert!(
+        hint.starts_with("an instance has each.name and each.commit"),
+        "{hint}"
+    );
+}
