@@ -11,7 +11,8 @@ use kelson_model::source::{Fault, Related};
 use kelson_model::view::FrameworkRow;
 use kelson_reconciler_core::fleet::Fleet;
 use kelson_reconciler_core::manifest::{
-    Kinds, LoadedCommit, LoadedObject, Parameters, diagnostic_at, sort_and_truncate,
+    Kinds, LoadedCommit, LoadedObject, Parameters, decode_lossy, diagnostic_at, named_overlays,
+    sort_and_truncate,
 };
 
 use super::framework_changes::{Components, SourceChecker};
@@ -162,6 +163,14 @@ pub fn check_tree(
             }
         }
         used.extend(spec.overlay);
+    }
+    // Without the parameters of its invalid Environment, an overlay would have false errors.
+    for file in loaded
+        .invalid_files
+        .iter()
+        .filter_map(|it| source.read_at(it).ok())
+    {
+        used.extend(named_overlays(&decode_lossy(&file.bytes)));
     }
     let unused = loaded.overlays.iter().filter(|it| !used.contains(*it));
     let unused = unused.filter(|it| !loaded.deployed_overlays.contains(*it));

@@ -61,7 +61,7 @@ pub use loading::referenced_files::ReferencedFiles;
 pub use loading::resolve::{FileReference, resolve};
 pub use overlay::{
     Bindings, InstanceFile, Layout, ManifestListing, ManifestTree, OVERLAY, OverlaySelector,
-    Parameters, Percentage, amended_text, is_within,
+    Parameters, Percentage, amended_text, is_within, named_overlays,
 };
 pub use overlay::{ImageEditError, ImageReference, ImageReferenceError, image_name, set_image};
 pub use overlay::{NoTag, OverlayImages, TagPolicy, TrackedImage};

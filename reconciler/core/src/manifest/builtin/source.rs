@@ -326,7 +326,15 @@ type Denial = (String, String, &'static str);
 
 fn object_denial(object: &LoadedObject, tenancy: &Tenancy) -> Option<Denial> {
     let reason = tenancy.object_denial(&object.desired.key, &object.desired.spec)?;
-    let hint = "grant the source more in `spec.may`, where it is declared";
+    let kind = &*object.desired.key.kind;
+    let lacks_kind = reason.contains(&format!("the kind {kind}"));
+    let hint = match lacks_kind && kelson_model::declared::RESERVED_KINDS.contains(&kind) {
+        true => {
+            "grant the source this kind in `spec.may.kinds`, where it is declared; `kelson \
+             source add` grants it with `--all-kinds`"
+        }
+        false => "grant the source more in `spec.may`, where it is declared",
+    };
     Some(("/metadata".to_owned(), reason, hint))
 }
 

@@ -22,8 +22,9 @@ use super::commit::{Checker, LoadedCommit, LoadedObject, ManifestFile, ParseCach
 use super::file::FileOutcome;
 use super::objects::Objects;
 use super::referenced_files::ReferencedFiles;
+use crate::fleet::Pattern;
 use crate::manifest::builtin::priority::may_set_priority;
-use crate::manifest::overlay::{Contribution, Contributions, UsageMark};
+use crate::manifest::overlay::{Contribution, Contributions, UsageMark, instance_patterns};
 use crate::manifest::schema::kinds::Kinds;
 
 /// A reverse index from a key to file paths.
@@ -64,15 +65,18 @@ impl FileCache {
         self.cached.is_empty()
     }
 
-    /// The paths of the files that have no document.
+    /// The paths of the files that have no document, except those of instances.
     pub fn empty_files(&self) -> BTreeSet<&str> {
         let working_set = self
             .working_set
             .iter()
             .filter_map(|it| Some((it, self.cache.outcomes.get(it)?)));
         let all = working_set.chain(self.cached.values().map(|it| (&it.file, &it.outcome)));
+        let fleets = instance_patterns(all.clone().map(|(_, it)| Arc::as_ref(it)));
+        let patterns = Vec::from_iter(fleets.iter().filter_map(|it| Pattern::parse(it).ok()));
         all.filter(|(_, it)| it.is_plain() && it.objects.is_empty())
             .map(|(file, _)| &*file.path)
+            .filter(|path| patterns.iter().all(|it| it.file_name(path).is_none()))
             .collect()
     }
 

@@ -44,5 +44,6 @@ pub(crate) use instance_file::{labels_schema, vars_schema};
 pub(crate) use layers::Layers;
 pub use parameters::{Bindings, Parameters};
 pub use percentage::Percentage;
-pub use select::OverlaySelector;
+pub(crate) use select::instance_patterns;
+pub use select::{OverlaySelector, named_overlays};
 pub use tag_policy::{NoTag, TagPolicy};

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use kelson_model::code::Code;
-use kelson_model::declared::{POLICY, is_fleet};
+use kelson_model::declared::{ENVIRONMENT, POLICY, is_fleet};
 use kelson_model::object::Namespace;
 use kelson_model::source::{Fault, Related};
 use serde_json::Value;
@@ -23,6 +23,7 @@ use crate::manifest::loading::commit::{CheckedFiles, LoadedCommit, assemble};
 use crate::manifest::loading::file::{self, FileOutcome};
 use crate::manifest::loading::file_cache::FileCache;
 use crate::manifest::schema::kinds::Kinds;
+use crate::manifest::yaml::parse;
 use crate::manifest::yaml::tree::truncate;
 
 /// Selects the desired objects of successive commits.
@@ -131,7 +132,7 @@ impl OverlaySelector {
         let selected = selected.map(|name| load_overlay(name, bindings, &overlays, &mut bases));
         let mut claims = Claims::from_overlays(&overlays, &mut bases);
         claims.errors.extend(hidden);
-        let fleets = instance_patterns(files);
+        let fleets = instance_patterns(outcomes.values().map(Arc::as_ref));
         let is_instance = |path: &str, outcome: &FileOutcome| {
             let mut patterns = fleets.iter().filter_map(|it| Pattern::parse(it).ok());
             outcome.objects.is_empty() && patterns.any(|it| it.file_name(path).is_some())
@@ -243,8 +244,8 @@ impl OverlaySelector {
 }
 
 /// The `each.files` of the Environments that read this repository. Their files are not manifests.
-fn instance_patterns(files: CheckedFiles<'_>) -> Vec<String> {
-    let objects = files.outcomes.values().flat_map(|it| &it.objects);
+pub(crate) fn instance_patterns<'a>(files: impl Iterator<Item = &'a FileOutcome>) -> Vec<String> {
+    let objects = files.flat_map(|it| &it.objects);
     let fleets = objects.map(|it| &it.desired);
     let fleets = fleets.filter(|it| is_fleet(&it.key, &it.spec));
     let own = fleets.filter(|it| it.spec.pointer("/source").is_none());
@@ -253,6 +254,17 @@ fn instance_patterns(files: CheckedFiles<'_>) -> Vec<String> {
         _ => None,
     });
     patterns.collect()
+}
+
+/// The overlays that the Environments in a manifest name, whether or not they are valid.
+pub fn named_overlays(text: &str) -> Vec<String> {
+    let documents = parse::read(text).documents;
+    let names = documents.iter().filter_map(|document| {
+        let is_environment = document.at("/kind")?.as_text()? == ENVIRONMENT;
+        let name = document.at("/spec/overlay")?.as_text()?;
+        is_environment.then(|| name.to_owned())
+    });
+    names.collect()
 }
 
 fn load_overlay(

@@ -189,6 +189,9 @@ impl Variables {
         let name = truncate(name);
         let hint = match nearest(&name, self.0.keys().map(String::as_str)) {
             Some(suggestion) => format!("did you mean {}?", suggestion.word),
+            None if name.starts_with("each.") && self.0.contains_key("each.name") => {
+                "an instance has each.name and each.commit; add others to `vars`".to_owned()
+            }
             None if name.starts_with("each.") => {
                 "only an Environment with `each` sets each.name and each.commit".to_owned()
             }
