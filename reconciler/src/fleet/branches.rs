@@ -27,8 +27,8 @@ use crate::sync::retry::{PassError, blocking};
 
 /// Maximum number of branches that a pattern matches.
 const MAX_BRANCHES: usize = 2000;
-const RECEIVER_HINT: &str = "set a receiver with `kelson config set receiver NAME forge=… api=… \
-    repository=… api-token=@FILE sources=…`, whose token can read and comment on pull requests";
+/// Without a Source, no forge is asked.
+const SOURCE_HINT: &str = "add the repository with `kelson source add`";
 
 /// The branches that match a fleet's pattern, or have an instance.
 #[derive(Default)]
@@ -194,7 +194,10 @@ impl BranchList {
         let mut selection = select_branches(fleet, listing, &live, mirror.objects(), now);
         if let Some(Err(why)) = &self.listed {
             let (what, hint) = match fleet.each.pull_requests {
-                Some(_) => ("pull requests", RECEIVER_HINT),
+                Some(_) => (
+                    "pull requests",
+                    self.forge.listing_hint.unwrap_or(SOURCE_HINT),
+                ),
                 None => (
                     "branches",
                     "check the repository with `kelson source fetch`",
@@ -203,10 +206,7 @@ impl BranchList {
             let message = format!("the {what} cannot be listed, so no instance changes: {why}");
             selection.warnings.push((message, hint));
         }
-        let comment_error = self.forge.comment_error.clone();
-        selection
-            .warnings
-            .extend(comment_error.map(|it| (it, RECEIVER_HINT)));
+        selection.warnings.extend(self.forge.comment_error.clone());
         if let (Some(feed), Some(Ok(candidates))) = (&self.feed, &self.forge.listed) {
             feed.set_comments(comments(
                 (source, fleet),

@@ -43,8 +43,10 @@ pub(super) type Comments = BTreeMap<u64, String>;
 pub(super) struct ForgeStatus {
     /// The selected requests, or why they are unknown. `None` before the first answer.
     pub(super) listed: Option<Result<BTreeMap<u64, Candidate>, String>>,
-    /// Why a comment is out of date.
-    pub(super) comment_error: Option<String>,
+    /// The remedy, if the listing has failed.
+    pub(super) listing_hint: Option<&'static str>,
+    /// Why a comment is out of date, and the remedy.
+    pub(super) comment_error: Option<(String, &'static str)>,
 }
 
 /// The pull requests of one fleet. Dropping it stops its tasks.
@@ -140,7 +142,8 @@ impl Shared {
         if let Err(why) = &posted {
             tracing::warn!(source = self.fleet, number, %why, "cannot comment on a pull request");
             let message = format!("the comment on #{number} cannot be written: {why}");
-            self.update(|it| it.comment_error = it.comment_error.take().or(Some(message)));
+            let error = (message, why.forge_hint());
+            self.update(|it| it.comment_error = it.comment_error.take().or(Some(error)));
         }
         sleep(rate_limit(&posted).max(COMMENT_INTERVAL)).await;
         posted
@@ -183,7 +186,10 @@ async fn run_listings(
             Ok(listed) => selected = listed.keys().copied().collect(),
             Err(why) => tracing::warn!(source = shared.fleet, %why, "cannot list pull requests"),
         }
-        shared.update(|it| it.listed = Some(listed.map_err(|why| why.to_string())));
+        shared.update(|it| {
+            it.listing_hint = listed.as_ref().err().map(DeliveryError::forge_hint);
+            it.listed = Some(listed.map_err(|why| why.to_string()));
+        });
         sleep(wait).await;
         if !next_round(&mut fetches, &mut backoff, has_failed).await {
             tracing::info!(source = shared.fleet, "pull requests are no longer listed");

@@ -22,7 +22,7 @@ use kelson_reconciler::{
     Draft, Mirror, NamespaceScope, PlanError, PlanOptions, PlanReport, Planner, Resolutions,
 };
 use kelson_reconciler_core::plan::Plan as CorePlan;
-use kelson_reconciler_core::render::{FileContents, Mark, plan_lines};
+use kelson_reconciler_core::render::{FileContents, Mark, plan_lines, timing};
 use serde_json::value::RawValue;
 
 use super::local::{ManifestFlags, open_checker};
@@ -110,9 +110,11 @@ pub(crate) async fn run(arguments: &Plan, context: &Context) -> Result<Exit> {
         let planned = (&arguments.place, draft.desired.revision.as_ref());
         super::apply::save(file, &draft.plan, planned, &draft.record, &draft.mirror)?;
     }
-    let is_alone =
-        options.source.is_some() || options.is_saved || planner.location.overlay.is_some();
-    let related = (!is_alone).then(|| planner.related_sources(&draft, cluster.as_deref()));
+    let is_alone = options.is_saved || planner.location.overlay.is_some();
+    let related = (!is_alone).then(|| match options.source {
+        Some(_) => planner.related_instances(&draft),
+        None => planner.related_sources(&draft, cluster.as_deref()),
+    });
     let upgrade_changes = draft.upgrade_changes(&live, cluster_version);
     let (mut report, mut texts) = complete(&planner, draft, &client, context).await?;
     report.warnings.extend(upgrade_changes);
@@ -415,12 +417,8 @@ fn preview_lines(preview: &Preview, plan: &CorePlan, palette: Palette) -> String
     }
     for (at, step) in preview.steps.iter().filter(is_shown).enumerate() {
         // Steps without starts or stops are hidden, so the kernel's step numbers would mislead.
-        let assumes = match &step.assumes {
-            None if plan.later.is_empty() => "immediately:",
-            None => "ignoring the order of waves:",
-            Some(_) => "after new tasks are healthy and stopped tasks have exited:",
-        };
-        let head = format!("step {}, {assumes}", at + 1);
+        let when = timing(plan, step.assumes.is_none());
+        let head = format!("step {}, {when}:", at + 1);
         text.push_str(&format!("{}\n", palette.paint(Tint::Strong, &head)));
         for stop in &step.stops {
             let reason = match stop.reason.as_str() {
