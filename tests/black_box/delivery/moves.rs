@@ -35,8 +35,9 @@ const LATE: &str = "switching";
 type Crash = (usize, &'static str);
 
 /// The GiB of further rows that the first two moves carry, to measure their pause.
-pub(super) fn ballast() -> u64 {
-    std::env::var("KELSON_MOVE_GIB").map_or(0, |it| it.parse().expect("KELSON_MOVE_GIB"))
+pub(super) fn ballast() -> Result<u64> {
+    let size = std::env::var("KELSON_MOVE_GIB").map_or(Ok(0), |it| it.parse());
+    size.context("KELSON_MOVE_GIB must be a whole number")
 }
 
 /// Inserts rows through both ingresses in turn.
@@ -86,7 +87,7 @@ impl Client {
     /// Adds a table of the size of [`ballast`], and writes it out.
     fn add_ballast(&self) -> Result<()> {
         // A page of 8 KiB holds seven of these rows.
-        let rows = ballast() * 7 * (1 << 17);
+        let rows = ballast()? * 7 * (1 << 17);
         let create = format!(
             "create table ballast as \
              select id, repeat(md5(id::text), 32) from generate_series(1, {rows}) id"
@@ -117,7 +118,7 @@ fn write_database(repo: &TestRepo, registry: &Registry, package: &Package) -> Re
         .entrypoint(&["sh", "-ec", ENTRYPOINT])
         .push(registry, "postgres:15")?
         .reference;
-    let size = 512 + ballast() * 3072;
+    let size = 512 + ballast()? * 3072;
     let db = format!(
         "run: {{image: '{image}'}}, resources: {{cpus: 0.1, memory: 256Mi}}, \
          readiness: {{command: {{command: pg_isready}}, interval: 200ms}}, \

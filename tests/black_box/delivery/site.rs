@@ -126,7 +126,7 @@ impl Site {
             Ok(())
         };
         let what = format!("{name} at {}: {what}", self.address);
-        wait_for(&what, Duration::from_secs(120 * (1 + ballast())), || {
+        wait_for(&what, Duration::from_secs(120 * (1 + ballast()?)), || {
             Ok(check().map_or_else(|it| Look::NotYet(format!("{it:#}")), Look::Found))
         })
     }
