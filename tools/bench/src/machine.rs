@@ -6,6 +6,15 @@ use serde::Serialize;
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
+/// Returns freed memory to the system, so that using it again raises the resident size.
+pub(crate) fn return_freed_memory() {
+    #[expect(unsafe_code, reason = "any thread may call it at any time")]
+    unsafe extern "C" {
+        safe fn mi_collect(force: bool);
+    }
+    mi_collect(true);
+}
+
 /// The host, as its system describes it; what the system does not report is absent.
 #[derive(Debug, Clone, PartialEq, Serialize)]
 #[serde(rename_all = "camelCase")]

@@ -192,6 +192,7 @@ impl Bench {
     /// What a load from nothing takes at the most, in megabytes.
     fn memory(&self) -> Result<Series> {
         let unknown = "the system does not say how much memory is held";
+        crate::machine::return_freed_memory();
         // Has the system count the most from here on.
         std::fs::write("/proc/self/clear_refs", "5").context(unknown)?;
         let before = peak_memory(std::process::id()).context(unknown)?;
