@@ -75,7 +75,7 @@ pub fn plan_revision(
     let others = mirror.sources().filter(|other| other.name != record.name);
     // An instance without claims or overrides affects no other source's plan.
     let matters = |it: &&SourceRecord| {
-        !it.kept.is_empty() || !it.overrides.is_empty() || mirror.instance(&it.name).is_none()
+        !it.kept.is_empty() || !it.overrides.is_empty() || mirror.is_common(it)
     };
     let others: Vec<&SourceRecord> = others.filter(matters).collect();
     let terminating: Vec<ObservedObject> = mirror.terminating().cloned().collect();

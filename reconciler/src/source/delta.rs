@@ -1,8 +1,8 @@
 //! Finds the paths that differ between two commits by comparing their trees' object IDs.
 
-use std::collections::BTreeMap;
+use std::collections::HashMap;
 
-use git2::{Delta, DiffOptions, ObjectType, Oid, Repository};
+use git2::{Delta, DiffOptions, ObjectType, Oid, TreeEntry};
 use kelson_model::id::Revision;
 
 use super::commits::tree_of;
@@ -29,18 +29,26 @@ impl GitSource {
             let mut waiting = vec![(String::new(), top(one)?, top(other)?)];
             let mut changed = Vec::new();
             while let Some((directory, one, other)) = waiting.pop() {
-                let (one, other) = (entries(repository, one)?, entries(repository, other)?);
-                let (Some(one), Some(other)) = (one, other) else {
+                let read = |id: Oid| {
+                    let tree = repository.find_tree(id);
+                    tree.map_err(SourceError::damaged(format!("the folder {id}")))
+                };
+                let trees = [read(one)?, read(other)?];
+                let lists = trees.each_ref().map(|it| Vec::from_iter(it.iter()));
+                let [Some(one), Some(other)] = lists.each_ref().map(|it| by_name(it)) else {
                     changed.push(directory);
                     continue;
                 };
-                let added = other.keys().filter(|name| !one.contains_key(*name));
-                for name in one.keys().chain(added) {
+                let edited = one.iter().filter(|it| other.get(it.0) != Some(it.1));
+                let added = other.iter().filter(|it| !one.contains_key(it.0));
+                let mut names = Vec::from_iter(edited.chain(added).map(|it| *it.0));
+                names.sort_unstable();
+                for name in names {
                     let sides = (one.get(name), other.get(name));
-                    let path = (sides.0 != sides.1).then(|| joined(&directory, name));
-                    let Some(path) = path.filter(|path| is_relevant(path)) else {
+                    let path = joined(&directory, &String::from_utf8_lossy(name));
+                    if !is_relevant(&path) {
                         continue;
-                    };
+                    }
                     match sides {
                         (
                             Some((one, Some(ObjectType::Tree), _)),
@@ -85,16 +93,9 @@ impl GitSource {
 }
 
 /// A tree's entries by name, or `None` if a name is duplicated.
-fn entries(
-    repository: &Repository,
-    id: Oid,
-) -> Result<Option<BTreeMap<String, Entry>>, SourceError> {
-    let tree = repository.find_tree(id);
-    let tree = tree.map_err(SourceError::damaged(format!("the folder {id}")))?;
-    let entries = tree.iter().map(|entry| {
-        let name = String::from_utf8_lossy(entry.name_bytes()).into_owned();
-        (name, (entry.id(), entry.kind(), entry.filemode()))
-    });
-    let entries: BTreeMap<String, Entry> = entries.collect();
-    Ok(Some(entries).filter(|it| it.len() == tree.len()))
+fn by_name<'a>(entries: &'a [TreeEntry<'_>]) -> Option<HashMap<&'a [u8], Entry>> {
+    let named = entries
+        .iter()
+        .map(|it| (it.name_bytes(), (it.id(), it.kind(), it.filemode())));
+    Some(HashMap::from_iter(named)).filter(|it| it.len() == entries.len())
 }

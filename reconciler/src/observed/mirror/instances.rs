@@ -105,6 +105,12 @@ impl Mirror {
         self.instances.rows.get(source)
     }
 
+    /// Whether one of its sources is no instance. The cost does not grow with their number.
+    pub(crate) fn is_common(&self, record: &SourceRecord) -> bool {
+        let common = self.instances.common.as_ref();
+        common.is_none_or(|it| it.sources.contains_key(&record.name))
+    }
+
     /// The instances of a fleet, each with its name as a source.
     pub(crate) fn instances_of<'a>(
         &'a self,
