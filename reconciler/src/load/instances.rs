@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;
+use std::ops::Bound;
 use std::sync::Arc;
 
 use kelson_model::code::Code;
@@ -110,24 +111,28 @@ impl InstanceLoader {
         };
         let files = list_instances(source, pattern)?;
         let changed = self.changed_paths(source, kinds, pattern);
-        let mut before = std::mem::take(&mut self.entries);
         let mut objects = std::mem::take(&mut self.objects);
         if changed.is_none() {
-            (before, objects) = Default::default();
+            (self.entries, objects) = Default::default();
         }
         let (changed, mut faults) = (changed.unwrap_or_default(), files.errors);
         let mut loaded = LoadedCommit::default();
-        let mut outdated = Vec::new();
-        for (path, name) in files.names {
+        let (mut outdated, mut listed) = (Vec::new(), 0);
+        for (path, name) in &files.names {
             let is_current = |it: &Entry| {
                 let touches = |path: &String| is_touched(&changed, path);
                 let references = it.references.as_ref();
-                !touches(&path) && references.is_some_and(|all| !all.iter().any(touches))
+                !touches(path) && references.is_some_and(|all| !all.iter().any(touches))
             };
-            match before.remove(&path).filter(is_current) {
-                Some(entry) => drop(self.entries.insert(path, entry)),
-                None => outdated.push((path, name)),
+            let entry = self.entries.get(path);
+            listed += usize::from(entry.is_some());
+            if !entry.is_some_and(is_current) {
+                outdated.push((path.clone(), name));
             }
+        }
+        if listed < self.entries.len() {
+            self.entries.retain(|it, _| files.names.contains_key(it));
+            objects.retain(|it| files.names.contains_key(&it.desired.origin.file));
         }
         let renderings = parallel_map(&outdated, |(path, name)| {
             self.render(source, kinds, (path.as_str(), name.as_str()))
@@ -149,9 +154,6 @@ impl InstanceLoader {
                 faults.extend(errors.iter().cloned());
                 (loaded.in_invalid_files).insert(entry.key.clone(), path.clone());
             }
-        }
-        if !before.is_empty() {
-            objects.retain(|it| !before.contains_key(&it.desired.origin.file));
         }
         (self.objects, loaded.objects) = (objects.clone(), objects);
         let fingerprint = kinds.fingerprint().clone();
@@ -326,10 +328,9 @@ fn describe(loaded: &LoadedCommit, text: &mut String) {
 /// Whether a path, one of its parents or something below it has changed.
 fn is_touched(changed: &BTreeSet<String>, path: &str) -> bool {
     let parents = path.match_indices('/').filter_map(|it| path.get(..it.0));
-    let below = format!("{path}/");
-    let first_below = changed.range(below.clone()..).next();
-    parents.chain([path]).any(|it| changed.contains(it))
-        || first_below.is_some_and(|it| it.starts_with(&below))
+    let later = changed.range::<str, _>((Bound::Excluded(path), Bound::Unbounded));
+    let mut endings = later.map_while(|it| it.strip_prefix(path));
+    parents.chain([path]).any(|it| changed.contains(it)) || endings.any(|it| it.starts_with('/'))
 }
 
 /// Reads the file of an instance. The outer error is one that a retry may fix.
