@@ -8,7 +8,7 @@ use kelson_model::id::Digest;
 use kelson_model::task::TaskState;
 use kelson_testkit::containers::{self, ImageBuilder, MockServer, Registry, Response};
 use kelson_testkit::processes::{self, Signal};
-use kelson_testkit::vm::{Vm, VmBuilder, is_guest};
+use kelson_testkit::vm::{Vm, is_guest};
 use serde_json::{Value, json};
 
 use crate::support::host::{Host, block_on, sh};
@@ -67,16 +67,14 @@ fn in_a_vm_both_drivers_conform_under_systemd_with_runc_and_crun() {
         sh("rm /usr/sbin/runc; rm -f /usr/bin/runc");
         return oci_conforms(None, 500);
     }
-    run_in_a_vm(Vm::builder(), "conformance::in_a_vm_both");
+    run_in_a_vm("conformance::in_a_vm_both");
 }
 
 #[test]
 #[ignore = "slow: cargo xtask test --suite vm"]
 fn in_a_vm_options_and_mounts_work_on_cgroup_v2_with_runc_and_crun() {
     if !is_guest() {
-        // Checks and hooks have timeouts of a second or two, which a slow emulator exceeds.
-        let vm = Vm::builder().count_instructions();
-        return run_in_a_vm(vm, "conformance::in_a_vm_options");
+        return run_in_a_vm("conformance::in_a_vm_options");
     }
     for _ in ["runc", "crun"] {
         crate::container_options::check_all(None);
@@ -85,7 +83,7 @@ fn in_a_vm_options_and_mounts_work_on_cgroup_v2_with_runc_and_crun() {
     }
 }
 
-fn run_in_a_vm(vm: VmBuilder, test: &str) {
+fn run_in_a_vm(test: &str) {
     let packages = [
         "runc",
         "crun",
@@ -95,7 +93,11 @@ fn run_in_a_vm(vm: VmBuilder, test: &str) {
         "skopeo",
         "umoci",
     ];
-    let vm = vm.packages(&packages).timeout(Duration::from_mins(90));
+    let vm = Vm::builder()
+        .packages(&packages)
+        // Checks and hooks have timeouts of a second or two, which a slow emulator exceeds.
+        .count_instructions()
+        .timeout(Duration::from_mins(90));
     let vm = vm.file(std::env::current_exe().unwrap(), "/tests");
     let mut vm = vm.file(shim_exe(), shim_exe()).boot().unwrap();
     let command =
